@@ -92,18 +92,18 @@ type sharedWatch struct {
 // Do returns the result for the keys of the range and their revision, as soon as they may differ from those at p.Since,
 // or else after p.Wait. If the history does not contain p.Since, because of a compaction or a restore, it returns at once.
 func (ps *Polls[T]) Do(ctx context.Context, store coord.Store, p Poll) (value T, revision int64, err error) {
-	s := subject{p.Key, p.End}
 	if p.Since != 0 && p.Wait != 0 {
-		if err := ps.await(ctx, store, s, p); err != nil {
+		if err := ps.Await(ctx, store, p); err != nil {
 			return value, 0, err
 		}
 	}
-	return ps.current(ctx, store, s)
+	return ps.current(ctx, store, subject{p.Key, p.End})
 }
 
-// await returns when the keys may differ from those at p.Since, after p.Wait, or when the watch fails. The read that
+// Await returns when the keys may differ from those at p.Since, after p.Wait, or when the watch fails. The read that
 // follows reports failures, except for a limit that prevents waiting.
-func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s subject, p Poll) error {
+func (ps *Polls[T]) Await(ctx context.Context, store coord.Store, p Poll) error {
+	s := subject{p.Key, p.End}
 	waiting, cancel := context.WithTimeout(ctx, p.Wait)
 	defer cancel()
 	var ahead *sharedWatch // a watch that began after the last check

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -73,6 +74,10 @@ type Polls struct {
 	bytesMax int64
 }
 
+// rereadInterval is how long a poll relies on its watches before it reads the folder again. A proxy may have resumed them at a
+// restored store, where they wait for the wrong revision.
+const rereadInterval = 2 * services.DefaultTTL
+
 // polledRange is the keys of a range, which its polls share.
 type polledRange struct {
 	kvs    []*mvccpb.KeyValue
@@ -110,7 +115,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 	}
 	hasCandidate := false // in the last pass
 	for deadline := time.Now().Add(p.Wait); ; {
-		folder, revision, err := ps.poll(ctx, f, f.Prefix, 0, 0)
+		folder, revision, err := ps.ranges.Do(ctx, f.Store, view.Poll{Key: f.Prefix, End: coord.PrefixEnd(f.Prefix)})
 		if err != nil {
 			return Content{}, "", err
 		}
@@ -154,7 +159,11 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		isIdle := next.matches(last) || (withheld && !hasCandidate)
 		hasCandidate = a.IsCandidate()
 		if left := time.Until(deadline); isIdle && left > 0 {
-			if err := ps.await(ctx, f, revision, min(left, machines.Interval)); err != nil {
+			renew := func() (changed bool, _ error) {
+				isStillOwner, err := f.send(ctx, sender, report, false)
+				return isStillOwner != isOwner, err
+			}
+			if err := ps.await(ctx, f, revision, min(left, rereadInterval), renew); err != nil {
 				return Content{}, "", err
 			}
 			continue
@@ -293,22 +302,22 @@ func (ps *Polls) loadChanges(ctx context.Context, f Folder, pages []blob) (map[s
 	return f.loadValues(ctx, all, pages)
 }
 
-func (ps *Polls) poll(
-	ctx context.Context, f Folder, prefix string, since int64, wait time.Duration,
-) (polledRange, int64, error) {
-	return ps.ranges.Do(ctx, f.Store, view.Poll{Key: prefix, End: coord.PrefixEnd(prefix), Since: since, Wait: wait})
-}
-
-// await returns when the folder or its state may have changed since a revision, or after a time.
-func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Duration) error {
+// await returns when the folder or its state may have changed since a revision, or after a time. Meanwhile it calls renew at
+// the interval of reports, and also returns if that reports a change.
+func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Duration, renew func() (changed bool, _ error)) error {
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	for _, prefix := range []string{f.Prefix, f.key(stateKeys)} {
-		wg.Go(func() {
-			_, _, err := ps.poll(waiting, f, prefix, since, wait)
+		p := view.Poll{Key: prefix, End: coord.PrefixEnd(prefix), Since: since, Wait: wait}
+		wg.Go(func() { cancel(ps.ranges.Await(waiting, f.Store, p)) })
+	}
+	// The caller sends the report after the wait, so a renewal just before its end would be redundant.
+	lastPause := time.Now().Add(wait - machines.Interval - machines.Interval/10)
+	for time.Now().Before(lastPause) && pause.For(waiting, machines.Interval) {
+		if changed, err := renew(); changed || err != nil {
 			cancel(err)
-		})
+		}
 	}
 	wg.Wait()
 	if err := context.Cause(waiting); err != context.Canceled {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -285,6 +286,37 @@ func TestPolls_TakePartInARollout(t *testing.T) {
 		poll("", "a=3", true) // the round after the observation
 		poll("", "a=3", false)
 		must(t, end())
+	})
+}
+
+func TestPolls_CostLittleWhileTheyAreIdle(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		var mu sync.Mutex
+		calls := map[string]int{}
+		polling := f
+		polling.Store = f.store.Client(func(c memstore.Call) error {
+			mu.Lock()
+			if calls[c.Method]++; c.Writes() {
+				calls["write"]++
+			}
+			mu.Unlock()
+			return c.Execute()
+		})
+		poll := polling.poller(&Poll{Process: "p", Wait: time.Minute})
+		poll()
+		poll() // it stores the confirmation
+		f.store.Write(kv.Put("/other", nil, 0))
+		mu.Lock()
+		clear(calls)
+		mu.Unlock()
+		poll()
+		if calls["Range"] > 20 || calls["Watch"] > 6 || calls["Txn"] > 19 || calls["write"] > 0 {
+			t.Errorf("a poll that waits for a minute has made these calls: %v", calls)
+		}
+		roster, err := f.roster(t.Context())
+		must(t, err)
+		equal(t, roster.Machines()[0].Status != machines.Silent, true)
 	})
 }
 
