@@ -116,7 +116,7 @@ func TestReleases_PrintJSONAndHideValues(t *testing.T) {
 		{apply("a: [hunter2", "/c/"), exit.InvalidInput, "omit --hide-values", ""},
 		{apply("a: hunter2", "/c/ --check=cat<{{.src}}/a;false"), exit.InvalidInput, "Omit --hide-values", `"changes":1`},
 		{apply("{a: hunter2, web: {x: 2}}", "/c/ -m=why --dry-run"), 0, "own: /c/web/", `"changes":2,"left_out":["/c/web/"]`},
-		{apply("{a: good, web: {x: 2}}", "/c/ -m=why --dry-run --exit-code"), exit.Differs, "Except for 1 key", `"changes":1`},
+		{apply("{a: good, web: {x: 2}}", "/c/ -m=why --dry-run --exit-code"), exit.Differs, "still changes 1 key there", `"changes":1`},
 		{apply("a: good", "/c/ -m=why --dry-run --prune --exit-code"), 0, "No difference outside", `"changes":0`},
 		{apply("{a: good, web: {x: 1}}", "/c/ -m=why --dry-run"), 0, "No difference.", `"changes":0`},
 		{apply("a: hunter2", "/c/ -m=why --stages=1:1h"), exit.Error, "Recovered: m", `"outcome":"rejected"`},

@@ -71,7 +71,7 @@ func (r *result) planned(cmd *cobra.Command, p *printer.Printer, changes []plan.
 		}
 	}
 	if merged > 0 {
-		p.Linef("Except for %s of this folder's own edits, which those subfolders will show as drift.", printer.Plural(merged, "key", "keys"))
+		p.Linef("This release still changes %s there, which those subfolders will show as drift.", printer.Plural(merged, "key", "keys"))
 	}
 }
 

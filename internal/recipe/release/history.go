@@ -118,8 +118,8 @@ type Difference struct {
 	From, To []byte
 }
 
-// Diff compares two releases. The number 0 stands for an empty folder. It ignores the subfolders that have releases of
-// their own, and those that either release has left out.
+// Diff compares two releases. The number 0 stands for an empty folder. Of the subfolders that have releases of
+// their own, and those that either release has left out, it shows only what the releases between the two have written there.
 func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Difference, err error) {
 	l, err := f.readLog(ctx)
 	if err != nil {
@@ -148,6 +148,16 @@ func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Differe
 		return nil, err
 	}
 	after, err := manifestOf(to)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case from <= 0 || to <= 0: // one side is not a release
+	case from < to:
+		err = f.addWrites(ctx, all, l, from, to, before, after)
+	default:
+		err = f.addWrites(ctx, all, l, to, from, after, before)
+	}
 	if err != nil {
 		return nil, err
 	}

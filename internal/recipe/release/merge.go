@@ -233,22 +233,55 @@ func (m merger) nextBase() *MergeBase {
 	return &MergeBase{m.base.subfolders, values, slices.DeleteFunc(slices.Clone(m.base.uncertain), m.subfolders.Contain)}
 }
 
+// loadWrites returns the former values of the keys that a release writes in subfolders, if they are known, and a manifest that
+// includes their new values.
+func (f Folder) loadWrites(ctx context.Context, all blobs, r record) (replaced, written manifest, err error) {
+	if r.Merge == nil || len(r.Merge.Replaced) == 0 {
+		return nil, nil, nil
+	}
+	if replaced, err = f.loadManifest(ctx, all, r.Merge.Replaced); errors.Is(err, errMissing) {
+		return nil, nil, nil
+	} else if err != nil {
+		return nil, nil, err
+	}
+	written, err = f.loadManifest(ctx, all, r.Pages)
+	return replaced, written, err
+}
+
+// addWrites adds to the contents of two releases what the newer one and its predecessors since the older one have written
+// in subfolders.
+func (f Folder) addWrites(ctx context.Context, all blobs, l log, older, newer int64, before, after manifest) error {
+	seen, next := map[string]bool{}, newer
+	for _, number := range l.numbers() {
+		if number != next || number <= older {
+			continue
+		}
+		next = l.records[number].Previous
+		replaced, written, err := f.loadWrites(ctx, all, l.records[number])
+		if err != nil {
+			return err
+		}
+		for name, value := range replaced {
+			before.set(name, value)
+			if !seen[name] {
+				after.set(name, written[name])
+			}
+			seen[name] = true
+		}
+	}
+	return nil
+}
+
 // undoMerges returns the changes in subfolders that belong to a rollback to a release: it undoes what later releases have written
 // there, unless the key has changed again since. A rollback to an unfinished release completes its writes instead.
 func (f Folder) undoMerges(ctx context.Context, b baseline, to int64) (manifest, error) {
 	content := maps.Clone(b.foreign)
 	for _, number := range b.numbers() {
 		r, completes := b.records[number], number == to && to == b.Current && len(b.Unwritten) > 0
-		if r.Status != Released || r.Merge == nil || len(r.Merge.Replaced) == 0 || (number <= to && !completes) {
+		if r.Status != Released || (number <= to && !completes) {
 			continue
 		}
-		replaced, err := f.loadManifest(ctx, b.blobs, r.Merge.Replaced)
-		if errors.Is(err, errMissing) {
-			continue
-		} else if err != nil {
-			return nil, err
-		}
-		written, err := f.loadManifest(ctx, b.blobs, r.Pages)
+		replaced, written, err := f.loadWrites(ctx, b.blobs, r)
 		if err != nil {
 			return nil, err
 		}

@@ -67,6 +67,30 @@ func TestMerge_WritesOnlyTheEditsOfTheDocument(t *testing.T) {
 	})
 }
 
+func TestMerge_IsPartOfTheChangesOfARelease(t *testing.T) {
+	withSubfolder(t, func(t *testing.T, f, db fixture) {
+		f.publish("a=1 db/host=1 db/old=1")
+		db.publish("host=1 old=1 own=1")
+		f.publish("a=1 db/host=2 db/new=1")
+		equal(t, f.currentRecord().Changes, 3)
+		f.publish("a=2 db/host=3 db/new=1")
+		for numbers, want := range map[[2]int64]string{
+			{1, 2}:    "db/host:1>2 db/new:>1 db/old:1> ",
+			{1, 3}:    "a:1>2 db/host:1>3 db/new:>1 db/old:1> ",
+			{3, 2}:    "a:2>1 db/host:3>2 ",
+			{3, Live}: "",
+		} {
+			differences, err := f.Diff(t.Context(), numbers[0], numbers[1])
+			must(t, err)
+			got := ""
+			for _, d := range differences {
+				got += fmt.Sprintf("%s:%s>%s ", d.Name, d.From, d.To)
+			}
+			equal(t, got, want)
+		}
+	})
+}
+
 func TestMerge_KeepsItsBaseAcrossOtherReleases(t *testing.T) {
 	withSubfolder(t, func(t *testing.T, f, db fixture) {
 		f.publish("a=1 db/host=1 db/port=1")

@@ -170,6 +170,7 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	if p.Merge != nil {
 		p.record.Merge = p.Merge.record(b.blobs)
 		p.record.Merge.Replaced = p.addReplaced()
+		p.record.Changes += len(differing(b.foreign, foreign))
 	}
 	if err := p.store(ctx, b.blobs); err != nil {
 		return err
