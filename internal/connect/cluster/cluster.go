@@ -48,7 +48,7 @@ type Conn struct {
 	dialer *resolve.Dialer
 	login  *coord.Login // nil without a user
 
-	warning sync.WaitGroup // warns of the certificate's expiry until Client is closed
+	running sync.WaitGroup // goroutines that end when Client is closed
 }
 
 type timeoutOption struct {
@@ -94,7 +94,8 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c.Store.Holdings, c.Store.Budget = new(heartbeat.Holdings), c.pool.Budget()
 	c.Lease = leases{c.Lease}
 	c.Watcher = newWatcher(c)
-	c.warning.Go(func() { tlsfiles.WarnOfExpiry(c.Ctx(), cfg) })
+	c.running.Go(func() { tlsfiles.WarnOfExpiry(c.Ctx(), cfg) })
+	c.running.Go(func() { c.pool.FollowHoldings(c.Ctx(), c.Store.Holdings) })
 	return c, nil
 }
 
@@ -118,7 +119,7 @@ func (c *Conn) Close() {
 	c.API.Close()
 	c.pool.Close()
 	c.Client.Close()
-	c.warning.Wait()
+	c.running.Wait()
 }
 
 // newPool returns a pool with the endpoints of cfg, under the addresses that the client library passes to gRPC.

@@ -5,22 +5,19 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/resolver"
-
-	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
 const balancerName = "kvorum_failover"
 
 // gRPC finds balancers only in a registry for the whole process, so each call brings its pool in its context.
 func init() { balancer.Register(balancerBuilder{}) }
-
-type callKey struct{}
 
 type balancerBuilder struct{}
 
@@ -33,13 +30,12 @@ func (balancerBuilder) Build(conn balancer.ClientConn, _ balancer.BuildOptions) 
 // links is the balancer of one grpc.ClientConn, and its picker. It keeps one connection to each address, and at times a
 // spare one; see link.go.
 type links struct {
-	conn balancer.ClientConn // immutable
+	conn balancer.ClientConn  // immutable
+	pool atomic.Pointer[Pool] // nil before the first call
 
 	mu struct { // may be locked while Pool.mu is
 		sync.Mutex
-		routes       map[string]*route // by address; nil after Close
-		hasConnected bool              // a link has been ready
-		budget       *heartbeat.Budget // that of the pool; nil before the first call
+		routes map[string]*route // by address; nil after Close
 	}
 }
 
@@ -132,7 +128,7 @@ func (b *links) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	defer c.pool.mu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.mu.budget = &c.pool.budget
+	b.pool.Store(c.pool)
 	l, err := b.chooseLocked(c)
 	if err != nil {
 		return balancer.PickResult{}, err
@@ -184,29 +180,33 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 // raceDelay is how long a connection may take before a spare one is opened beside it.
 const raceDelay = 500 * time.Millisecond
 
-// firstRaceLocked returns the delay of the first spare connection.
-func (b *links) firstRaceLocked() time.Duration {
-	if !b.mu.hasConnected && len(b.mu.routes) > 1 {
-		return probeTimeout // see Pool.isNewcomerLocked
-	}
-	return raceDelay + b.mu.budget.Spend(probeTimeout)
-}
-
 // raceLocked opens spare connections, at doubling intervals, while a route is connecting and no other is ready. The
-// kernel accepts connections for a frozen server, and the next one may reach another.
-func (b *links) raceLocked(r *route, delay time.Duration) {
+// kernel accepts connections for a frozen server, and the next one may reach another. The next spare is due after delay;
+// isCharged says whether the budget has been charged for it.
+func (b *links) raceLocked(r *route, delay, interval time.Duration, isCharged bool) {
 	r.stopRaceLocked()
 	var timer *time.Timer
 	timer = time.AfterFunc(delay, func() {
+		p := b.pool.Load()
+		isAllowed := p != nil && p.opensSpares()
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if r.race != timer {
-			return
-		}
-		if _, err := b.anyLocked(); err != nil {
+		switch _, err := b.anyLocked(); {
+		case r.race != timer:
+		case err == nil || !isAllowed:
+			b.raceLocked(r, interval, interval, isCharged)
+		case !isCharged:
+			b.raceLocked(r, p.budget.Spend(probeTimeout), interval, true)
+		default:
 			r.openSpareLocked()
+			b.raceLocked(r, 2*interval, 2*interval, false)
 		}
-		b.raceLocked(r, 2*delay)
 	})
 	r.race = timer
+}
+
+func (p *Pool) opensSpares() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.timingLocked().opensSpares
 }

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,25 +25,11 @@ import (
 
 const checkTimeout = 1500 * time.Millisecond
 
-// condition is the result of the latest check.
-type condition int
-
+// Problems that a check reports.
 const (
-	healthy condition = iota // also that of an endpoint that is never checked
-	unchecked
-	unhealthy
-	foreign      // it has another cluster ID
-	otherLineage // see survey.go
+	otherLineage = "belongs to another cluster than the other endpoints" // only a survey changes the lineage
+	noClusterID  = "does not report its cluster ID"                      // a probe would not find out more
 )
-
-// checkRecord is what checks have found at an endpoint.
-type checkRecord struct {
-	condition  condition
-	discovered bool   // its address was not configured, so it is excluded unless it is healthy
-	memberID   uint64 // 0 if it is unknown
-	reason     string // why it is not healthy
-	dialErr    error  // the result of the latest attempt to connect
-}
 
 // Member describes an endpoint according to its latest check.
 type Member struct {
@@ -60,14 +47,12 @@ func (p *Pool) Members() (all []Member) {
 	defer p.mu.Unlock()
 	for _, e := range p.mu.endpoints {
 		all = append(all, Member{
-			Endpoint: e, ID: e.checked.memberID, Configured: !e.checked.discovered,
-			Healthy: e.healthyLocked(), Usable: e.stateLocked() != excluded, Reason: e.checked.reason,
+			Endpoint: e, ID: e.memberID, Configured: !e.discovered,
+			Healthy: e.isHealthy(), Usable: p.stateLocked(e) != excluded, Reason: e.problem,
 		})
 	}
 	return all
 }
-
-func (e *Endpoint) healthyLocked() bool { return e.checked.condition == healthy }
 
 // SetAddresses replaces the endpoints, and reports whether they have changed. New ones are not healthy until a check.
 func (p *Pool) SetAddresses(configured, discovered []string) (changed bool) {
@@ -82,9 +67,9 @@ func (p *Pool) SetAddresses(configured, discovered []string) (changed bool) {
 		e := find(former, address)
 		if e == nil {
 			e = newEndpoint(address)
-			e.checked = checkRecord{condition: unchecked, reason: "not checked yet"}
+			e.problem = "not checked yet"
 		}
-		e.checked.discovered = i >= len(configured)
+		e.discovered = i >= len(configured)
 		p.mu.endpoints = append(p.mu.endpoints, e)
 	}
 	for _, e := range former {
@@ -106,7 +91,7 @@ func (p *Pool) recordDial(address string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if e := find(p.mu.endpoints, address); e != nil {
-		e.checked.dialErr = err
+		e.dialErr = err
 	}
 }
 
@@ -123,7 +108,7 @@ type CheckOptions struct {
 	Replaced func(former uint64)
 }
 
-// Check checks all endpoints, and reports whether the condition of any has changed.
+// Check checks all endpoints, and reports whether any has become healthy, unhealthy or foreign.
 func (p *Pool) Check(ctx context.Context, o CheckOptions) bool {
 	_ = p.awaitCluster(ctx, nil, false) // only writes fail
 	var changed atomic.Bool
@@ -145,8 +130,8 @@ func (p *Pool) Check(ctx context.Context, o CheckOptions) bool {
 func (p *Pool) forgetReplacedCluster() (former uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	replaced := func(e *Endpoint) bool { return !e.checked.discovered && e.checked.condition == foreign }
-	if slices.ContainsFunc(p.mu.endpoints, replaced) && !slices.ContainsFunc(p.mu.endpoints, (*Endpoint).healthyLocked) {
+	replaced := func(e *Endpoint) bool { return !e.discovered && e.foreign && e.problem != otherLineage }
+	if slices.ContainsFunc(p.mu.endpoints, replaced) && !slices.ContainsFunc(p.mu.endpoints, (*Endpoint).isHealthy) {
 		former, p.mu.cluster = p.mu.cluster, 0
 	}
 	return former
@@ -154,7 +139,7 @@ func (p *Pool) forgetReplacedCluster() (former uint64) {
 
 func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed bool) {
 	p.mu.Lock()
-	conn, wasHealthy := p.mu.conn, e.healthyLocked()
+	conn, wasHealthy := p.mu.conn, e.isHealthy()
 	p.mu.Unlock()
 
 	timed, cancel := context.WithTimeout(ctx, checkTimeout)
@@ -183,52 +168,55 @@ func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// A long apply delays reads on all members, but not keep-alives, so the last healthy member stays in use.
-	if applying && !slices.ContainsFunc(p.mu.endpoints, func(o *Endpoint) bool { return o != e && o.healthyLocked() }) {
+	if applying && !slices.ContainsFunc(p.mu.endpoints, func(o *Endpoint) bool { return o != e && o.isHealthy() }) {
 		return false
 	}
-	former := e.checked.condition
-	e.checked.condition, e.checked.reason = p.conditionLocked(e, r.GetHeader(), err)
-	if e.checked.condition == unhealthy {
+	wasHealthy, wasForeign := e.isHealthy(), e.foreign
+	e.problem, e.foreign = p.problemLocked(e, r.GetHeader(), err)
+	if !e.isHealthy() && !e.foreign && e.problem != noClusterID {
 		p.suspectLocked(e)
 	}
-	if e.checked.condition == former {
+	if e.isHealthy() == wasHealthy && e.foreign == wasForeign {
 		return false
 	}
-	if former == healthy {
+	if wasHealthy {
 		e.abandonLocked(needsHealth)
 	}
 	p.mu.checked.Broadcast()
 	return true
 }
 
-// conditionLocked interprets the response to a check. The first configured endpoint that responds defines the cluster.
-func (p *Pool) conditionLocked(e *Endpoint, header *pb.ResponseHeader, err error) (_ condition, reason string) {
+// problemLocked interprets the response to a check.
+//
+// Cluster IDs are compared beside the survey, because etcd and members up to 0.7 report no lineage. The first configured
+// endpoint that responds defines the ID.
+func (p *Pool) problemLocked(e *Endpoint, header *pb.ResponseHeader, err error) (problem string, foreign bool) {
 	switch code := status.Code(err); {
 	case code == codes.OK:
 	case errors.Is(err, errForeign):
-		return otherLineage, "belongs to another cluster than the other endpoints"
+		return otherLineage, true
 	case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.InvalidArgument:
 		// It requires authentication, and can serve those who have it.
-	case code == codes.DeadlineExceeded && e.checked.dialErr != nil:
-		return unhealthy, e.checked.dialErr.Error()
+	case code == codes.DeadlineExceeded && e.dialErr != nil:
+		return e.dialErr.Error(), false
 	default:
-		return unhealthy, status.Convert(err).Message()
+		return cmp.Or(status.Convert(err).Message(), code.String()), false
 	}
 	cluster := header.GetClusterId()
-	if cluster == 0 && e.checked.discovered {
-		return unchecked, "does not report its cluster ID"
+	if cluster == 0 && e.discovered {
+		return noClusterID, false
 	}
 	if cluster == 0 {
-		return healthy, ""
+		return "", false
 	}
-	e.checked.memberID = header.GetMemberId()
-	if p.mu.cluster == 0 && !e.checked.discovered {
+	e.memberID = header.GetMemberId()
+	if p.mu.cluster == 0 && !e.discovered {
 		p.mu.cluster = cluster
 	}
 	if cluster != p.mu.cluster {
-		return foreign, fmt.Sprintf("belongs to another cluster, %x", cluster)
+		return fmt.Sprintf("belongs to another cluster, %x", cluster), true
 	}
-	return healthy, ""
+	return "", false
 }
 
 type needsHealthKey struct{}
@@ -240,7 +228,7 @@ func needsHealth(c *call) bool { return c.needsHealth }
 func (p *Pool) AwaitHealthy(ctx context.Context) (context.Context, error) {
 	for {
 		p.mu.Lock()
-		checked, found := p.mu.checked.Next(), slices.ContainsFunc(p.mu.endpoints, (*Endpoint).healthyLocked)
+		checked, found := p.mu.checked.Next(), slices.ContainsFunc(p.mu.endpoints, (*Endpoint).isHealthy)
 		p.mu.Unlock()
 		if found {
 			return context.WithValue(ctx, needsHealthKey{}, true), nil

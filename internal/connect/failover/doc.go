@@ -7,25 +7,24 @@
 //	F3: a pool sends no probes while it is idle.
 //	F4: a pool with several endpoints sends its requests to one lineage, and leaves that only on evidence (survey.go).
 //
-// # Judging a member
+// # One state for each endpoint
 //
 // The duration of a request says little about its member: a watch or a long poll may be silent for hours. So while
-// requests are pending at an endpoint, a Pool probes it with gRPC health checks (probe.go), unless the client's
-// heartbeats have just shown that it works. A proxy has to report its own health, so it also has the pool check each
-// endpoint with a read (check.go). Both feed one state per endpoint, which orders the endpoints for each call (endpoint.go).
+// requests are pending at an endpoint, a Pool probes it with gRPC health checks (monitor.go, probe.go), unless the client's
+// heartbeats have just shown that it works. Probes, the results of calls, and the checks of a proxy only record evidence.
+// The pure function judge turns that into one state (state.go), by which each call chooses its endpoint. Another one,
+// timingOf, has all times that depend on the size of the fleet, the number of endpoints or the client's leases (timing.go).
 //
-// An endpoint is not always one member, and the pool does not know what is behind it. It tells three cases apart by how
-// a probe fails:
+// # Three remedies
 //
-//   - The probe fails or is overdue, and another endpoint passes one. The requests move to that endpoint.
-//   - No other endpoint passes, but a new connection to the same one does. The endpoint is a name with several addresses
-//     or a TCP balancer, or the old connection has lost its packets. The new connection replaces it (spare.go).
-//   - A health check has no response although a later one on the same connection does, or checks fail and pass by turns.
-//     The endpoint is an HTTP/2 balancer, which sends some requests to a failed member. Overdue requests are sent again
-//     (lost.go).
+// An endpoint may be a member, a proxy, a name with several addresses, or a balancer. The pool does not try to find out
+// which. It applies the same remedies everywhere:
 //
-// The last case is found only while the balancer still uses that member. So package resume also checks each watch on its
-// own stream.
+//   - If an endpoint fails a probe and another one passes, its calls move there (monitor.go).
+//   - If no other one passes but a new connection to the same endpoint does, that replaces the old connection (spare.go).
+//   - If a call is overdue and safe to repeat, it gets a copy (resend.go).
+//
+// A probe need not reach the same member as a stream. So package resume also checks each watch on its own stream.
 //
 // # The loops around one put
 //
@@ -42,8 +41,8 @@
 //     attempt it confirms that the cluster still has the lineage in which the ID is recorded.
 //  5. Pool.deliver tries one endpoint after the other while they reject the put without executing it. That needs no ID
 //     and no pause, so it serves all calls. The function decide chooses between this loop and the previous one.
-//  6. Pool.sendWithCopies sends a copy of an attempt that has no response although its endpoint passes the probes. The
-//     put may be lost between two members, or only slow, so the attempt continues.
+//  6. Pool.resend sends copies of an attempt that is overdue. The put may be lost between two members, or only slow, so
+//     the attempt continues.
 //
 // A proxy runs loops 3 to 6 again for the attempts of its clients, and keeps their IDs and positions.
 package failover

@@ -12,82 +12,47 @@ type Endpoint struct {
 	wake chan struct{} // capacity 1: the next probe may be due earlier
 
 	// Protected by Pool.mu.
+	evidence
 	pending   map[*call]struct{}
 	monitored bool        // a goroutine runs Pool.monitor
 	suspected bool        // the monitor probes it even if no call is pending
-	probed    probeRecord // see probe.go
-	checked   checkRecord // see check.go
+	probe     *probe      // the latest; may be nil
 	spare     spareRecord // see spare.go
-	heard     time.Time   // when a call or probe last succeeded
 	link      *link       // the gRPC connection that was last used; may be nil
 	staleHTTP bool        // its idle HTTP connections are older than the replacement of a link
+	memberID  uint64      // according to the proxy's check; 0 if it is unknown
+	dialErr   error       // the result of the latest attempt to connect
 }
 
 func newEndpoint(address string) *Endpoint {
-	return &Endpoint{Address: address, wake: make(chan struct{}, 1)}
+	return &Endpoint{Address: address, wake: make(chan struct{}, 1), pending: map[*call]struct{}{}}
 }
 
-// state is a pool's judgment of an endpoint. Lower is better.
-type state int
-
-const (
-	working    state = iota
-	failing          // it responds, but has no leader, is catching up or is a learner
-	silent           // a probe is overdue
-	lastResort       // it has not passed its check, but can explain that to a caller
-	excluded         // it may belong to another cluster, so it receives only pinned calls
-)
-
-func (e *Endpoint) stateLocked() state {
-	switch {
-	case e.checked.condition == healthy:
-		return e.probed.state
-	case e.checked.discovered, e.checked.condition == foreign, e.checked.condition == otherLineage:
-		return excluded
-	}
-	return lastResort
-}
-
-// timeout records a call that reached its deadline. Its member may pass probes although its disk hangs.
-type timeout struct {
-	endpoint *Endpoint
-	at       time.Time
-}
-
-const (
-	// skipTime is how long an endpoint is avoided after a timeout.
-	skipTime = 20 * time.Second
-
-	// freshTime is how long a response counts as evidence that an endpoint is alive.
-	freshTime = time.Second
-)
-
-// penaltyLocked orders the endpoints for a call. Each reason outweighs all later ones together.
-func (p *Pool) penaltyLocked(e *Endpoint, c *call, now time.Time) (penalty int) {
-	timedOut := func(t timeout) bool { return t.endpoint == e && now.Sub(t.at) < skipTime }
-	for _, applies := range [...]bool{
-		e.stateLocked() == lastResort,
-		e.probed.state == silent,
-		slices.Contains(c.tried, e),
-		slices.Contains(c.avoid, e),
-		e.probed.state == failing,
-		slices.ContainsFunc(p.mu.timeouts, timedOut),
-		c.history != 0 && c.history != e.probed.history,
-		(c.write || c.slack > 0) && now.Sub(e.heard) > freshTime+c.slack,
-	} {
-		penalty *= 2
-		if applies {
-			penalty++
+func (p *Pool) stateLocked(e *Endpoint) state {
+	now := time.Now()
+	silence := now.Sub(e.heard)
+	if e.link != nil && e.link.ready.Load() {
+		if s := e.link.socket.Load(); s != nil {
+			silence = s.silence(now)
 		}
 	}
-	return penalty
+	return judge(&e.evidence, p.timingLocked(), silence, p.mu.position.History, now)
+}
+
+// recordTimeoutLocked records a call that has reached its deadline. If that happens at more than half of the endpoints, the
+// cluster has no quorum, and timeouts do not identify a faulty member. So the oldest is then forgotten.
+func (p *Pool) recordTimeoutLocked(e *Endpoint) {
+	e.timedOut = time.Now()
+	marked := slices.DeleteFunc(slices.Clone(p.mu.endpoints), func(e *Endpoint) bool { return e.timedOut.IsZero() })
+	if len(marked) > len(p.mu.endpoints)/2 {
+		slices.MinFunc(marked, func(a, b *Endpoint) int { return a.timedOut.Compare(b.timedOut) }).timedOut = time.Time{}
+	}
 }
 
 // abandonLocked ends the calls at an endpoint that match, as far as they are safe to repeat (F1).
 func (e *Endpoint) abandonLocked(match func(*call) bool) {
 	for c := range e.pending {
-		repeatable := !c.write || c.recorded
-		if c.abandon != nil && repeatable && match(c) {
+		if c.abandon != nil && c.isRepeatableLocked() && match(c) {
 			c.abandon(ErrAbandoned)
 		}
 	}

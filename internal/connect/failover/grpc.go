@@ -66,15 +66,6 @@ func TrackUncertain(ctx context.Context) (_ context.Context, uncertain func() bo
 	return context.WithValue(ctx, uncertainKey{}, seen), seen.Load
 }
 
-func (p *Pool) newCall(ctx context.Context, c call) (context.Context, *call) {
-	c.pool = p
-	if ctx.Value(backgroundKey{}) != nil {
-		c.slack = p.budget.Clients().Slack()
-	}
-	c.pin, _ = ctx.Value(pinKey{}).(pin)
-	return context.WithValue(ctx, callKey{}, &c), &c
-}
-
 // request is the arguments of a unary call.
 type request struct {
 	method  string
@@ -113,9 +104,9 @@ func (p *Pool) invoke(
 	case takesID:
 		err = p.write(ctx, r)
 	case repeats:
-		_, _, err = p.deliver(ctx, call{request: r, prompt: true})
+		_, _, err = p.deliver(ctx, plan{request: r, awaits: aRead})
 	default:
-		_, _, err = p.deliver(ctx, call{request: r, write: true, avoid: p.unconfirmed(ctx, 0)})
+		_, _, err = p.deliver(ctx, plan{request: r, awaits: aCommit, unconfirmed: p.unconfirmed(ctx, 0)})
 	}
 	if err == nil {
 		return nil
@@ -137,16 +128,15 @@ func (p *Pool) invoke(
 }
 
 // deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
-func (p *Pool) deliver(ctx context.Context, next call) (*call, action, error) {
+func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 	next.conn = next.request.conn
 	for series := newSeries(); ; {
-		attempt, c := p.newCall(ctx, next)
-		mayMove, hasNext := p.prospects(c)
+		mayMove, hasNext := p.prospects(ctx, &next)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
 		libraryRetries := !p.options.Proxy && len(p.Endpoints()) > 1
-		attempt = metadata.AppendToOutgoingContext(attempt, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries))
-		err := p.send(attempt, c, mayMove)
-		e := p.finish(c, err)
+		c := p.newCall(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries)), next, mayMove)
+		err := p.send(c)
+		e := c.endpoint
 		if errors.Is(err, errForeign) && p.rejectedAsForeign(ctx, c) {
 			continue
 		}
@@ -157,24 +147,12 @@ func (p *Pool) deliver(ctx context.Context, next call) (*call, action, error) {
 			err = ErrUnavailable // callers know that this one was not executed
 		}
 		// Without an endpoint, the call has used a side connection, or has found no connection.
-		then := series.decide(ctx, p, err, facts{repeatable: !c.write, recorded: c.recorded, hasNext: hasNext && e != nil})
+		then := series.decide(ctx, p, err, facts{repeatable: c.awaits != aCommit, recorded: c.recorded, hasNext: hasNext && e != nil})
 		if then != move {
 			return c, then, err
 		}
 		next.tried = append(next.tried, e)
 	}
-}
-
-// send makes one attempt of a unary call.
-func (p *Pool) send(ctx context.Context, c *call, mayAbandon bool) error {
-	if mayAbandon {
-		ctx, c.abandon = context.WithCancelCause(ctx)
-		defer c.abandon(nil)
-	}
-	if c.history != 0 {
-		return causeOf(ctx, p.sendWithCopies(ctx, c))
-	}
-	return causeOf(ctx, c.request.send(ctx))
 }
 
 // causeOf replaces the error of an attempt that the pool has abandoned.

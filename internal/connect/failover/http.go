@@ -51,16 +51,13 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 	}
 	var tried []*Endpoint
 	for moves := 0; ; moves++ {
-		limited, cancel := context.WithCancelCause(ctx)
-		c := &call{pool: p, tried: tried, avoid: avoid}
 		all := len(p.Endpoints())
 		hasNext := len(tried)+1 < all
-		if safety == Always && moves < max(all, movesMin) {
-			c.abandon = cancel
-		}
+		c := p.newCall(ctx, plan{tried: tried, unconfirmed: avoid}, safety == Always && moves < max(all, movesMin))
+		c.resent = moves
 		e := p.chooseForHTTP(c)
 		if e == nil {
-			cancel(nil)
+			p.finish(c, err)
 			return err
 		}
 		f := facts{repeatable: safety != Never, hasNext: hasNext}
@@ -68,10 +65,11 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 		if hasNext && safety != Always && !confirms && p.failsVerification(ctx, e) {
 			f.ending, err = rejected, ErrAbandoned
 		} else {
+			limited, cancel := context.WithCancel(c.ctx)
 			err = causeOf(limited, attempt(limited, e))
+			cancel()
 			f.ending = httpEndingOf(err)
 		}
-		cancel(nil)
 		p.finish(c, err)
 		if errors.Is(err, errForeignHTTP) && p.rejectedAsForeign(ctx, c) {
 			continue

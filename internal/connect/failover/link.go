@@ -34,6 +34,7 @@ type link struct {
 	wasSpare bool
 
 	socket atomic.Pointer[socket] // the latest; nil if the application has its own dialer
+	ready  atomic.Bool            // unusable is nil
 
 	// Protected by links.mu.
 	unusable error // the error for the picker; nil if the link is ready
@@ -70,13 +71,14 @@ func (l *link) update(s balancer.SubConnState) {
 	if l == r.current {
 		r.stopRaceLocked()
 	}
+	l.ready.Store(s.ConnectivityState == connectivity.Ready)
 	switch state := s.ConnectivityState; {
 	case state == connectivity.Connecting:
 		if l == r.current {
-			b.raceLocked(r, b.firstRaceLocked())
+			b.raceLocked(r, raceDelay, raceDelay, false)
 		}
 	case state == connectivity.Ready:
-		l.unusable, b.mu.hasConnected = nil, true
+		l.unusable = nil
 		if l == r.current {
 			r.closeSpareLocked()
 		}
@@ -137,13 +139,8 @@ func (r *route) closeLocked() {
 // closeLocked closes the connection once its pending calls have ended.
 func (l *link) closeLocked() {
 	l.closed, l.unusable = true, ErrUnavailable
+	l.ready.Store(false)
 	l.conn.Shutdown()
-}
-
-func (l *link) ready() bool {
-	l.route.links.mu.Lock()
-	defer l.route.links.mu.Unlock()
-	return l.unusable == nil
 }
 
 // openSpare returns a new link to the same address, or nil if l is not ready. The caller must call settle on it.
@@ -197,8 +194,8 @@ func (s *socket) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (s *socket) silence() time.Duration {
-	return time.Since(s.opened) - time.Duration(s.received.Load())
+func (s *socket) silence(now time.Time) time.Duration {
+	return now.Sub(s.opened) - time.Duration(s.received.Load())
 }
 
 // WithDialer is grpc.WithContextDialer for a connection with the pool's DialOptions. It lets the pool distinguish a slow

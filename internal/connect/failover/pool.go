@@ -40,7 +40,7 @@ type Pool struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	budget  heartbeat.Budget
-	copies  chan struct{} // has an element for each pending copy of a write
+	copies  chan struct{} // has an element for each pending copy of a unary call
 
 	mu struct {
 		sync.Mutex
@@ -49,11 +49,12 @@ type Pool struct {
 		position  knownPosition
 		own       ownCluster
 		cluster   uint64        // the ID that checks expect; 0 until one has found it
-		checked   wake.Notifier // notified when a check changes a condition
+		checked   wake.Notifier // notified when a check has another result than the one before
+		probed    wake.Notifier // notified when a probe ends
 		learners  learnerSeries
-		timeouts  []timeout // the latest comes last
-		turn      int       // index at which the endpoint search for a gRPC call begins
-		current   int       // index at which the endpoint search for an HTTP request begins
+		period    time.Duration // see situation
+		turn      int           // index at which the endpoint search for a gRPC call begins
+		current   int           // index at which the endpoint search for an HTTP request begins
 	}
 }
 
@@ -95,23 +96,28 @@ func (p *Pool) Endpoints() []*Endpoint {
 	return p.mu.endpoints
 }
 
-// call is one attempt of a request.
-type call struct {
-	// Immutable.
-	pool        *Pool
+// A plan describes the next attempt of a request.
+type plan struct {
 	conn        grpc.ClientConnInterface // nil for HTTP
 	request     *request                 // nil unless it is a unary gRPC call
-	pin         pin
-	needsHealth bool                    // see AwaitHealthy
-	tried       []*Endpoint             // endpoints of earlier attempts
-	avoid       []*Endpoint             // see unconfirmed
-	write       bool                    // the call is not repeatable, so it prefers endpoints that responded recently
-	prompt      bool                    // a read or a renewal, whose response depends on no disk and no event
-	slack       time.Duration           // that of the fleet for a call in the background; otherwise 0
-	abandon     context.CancelCauseFunc // nil if it must not be abandoned
+	awaits      expectation
+	needsHealth bool        // see AwaitHealthy
+	tried       []*Endpoint // endpoints of earlier attempts
+	unconfirmed []*Endpoint // see Pool.unconfirmed
 
 	history       uint64    // the history ID in the position of a write with an ID; otherwise 0
 	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its lineage since
+}
+
+// call is one attempt of a request.
+type call struct {
+	// Immutable.
+	plan
+	pool       *Pool
+	ctx        context.Context         // ends with Pool.finish if abandon is set
+	abandon    context.CancelCauseFunc // nil if it must not be abandoned
+	pin        pin
+	background bool // see Background
 
 	// Protected by Pool.mu.
 	endpoint      *Endpoint  // nil until one is chosen
@@ -121,34 +127,71 @@ type call struct {
 	waiting       time.Time  // since when it expects a response; zero for a stream that has received one since its last request
 	needsNoLeader bool       // see restartsList
 	recorded      bool       // the endpoint honors the ID of the call
+	resent        int        // how often the request has had a copy; see resend.go
+
+	copies resending
+}
+
+type callKey struct{}
+
+// newCall begins an attempt. The caller must pass it to finish.
+func (p *Pool) newCall(ctx context.Context, next plan, mayAbandon bool) *call {
+	c := &call{plan: next, pool: p, background: ctx.Value(backgroundKey{}) != nil}
+	c.pin, _ = ctx.Value(pinKey{}).(pin)
+	if mayAbandon {
+		ctx, c.abandon = context.WithCancelCause(ctx)
+	}
+	c.ctx = context.WithValue(ctx, callKey{}, c)
+	return c
 }
 
 func (c *call) repeatsWrite() bool { return !c.reportedAfter.IsZero() }
 
+func (c *call) isRepeatableLocked() bool { return c.awaits != aCommit || c.recorded }
+
 // acceptsLocked reports whether it is safe to send the call to an endpoint.
-func (c *call) acceptsLocked(e *Endpoint) bool {
-	if e.stateLocked() == excluded || (c.needsHealth && !e.healthyLocked()) {
+func (c *call) acceptsLocked(e *Endpoint, s state) bool {
+	if s == excluded || (c.needsHealth && !e.isHealthy()) {
 		return false
 	}
-	confirmed := e.probed.history == c.history && !e.probed.reported.Before(c.reportedAfter)
+	confirmed := e.history == c.history && !e.reported.Before(c.reportedAfter)
 	return confirmed || !c.repeatsWrite()
+}
+
+// rank orders the endpoints for an attempt by their states. Among those that can serve, the ones that the request has a reason
+// of its own to avoid come last.
+func (a *plan) rank(e *Endpoint, s state) int {
+	const step = int(excluded)
+	switch {
+	case s >= unhealthy:
+		return 3*step + int(s)
+	case slices.Contains(a.tried, e):
+		return 2*step + int(s)
+	case slices.Contains(a.unconfirmed, e):
+		return step + int(s)
+	}
+	return int(s)
 }
 
 // chooseLocked assigns a call to the best usable endpoint, and returns its index, or -1 if there is none. Among equals,
 // it takes the first at or after the index from.
 func (p *Pool) chooseLocked(c *call, from int, usable func(*Endpoint) bool) int {
-	all, now := p.mu.endpoints, time.Now()
-	best, lowest := -1, math.MaxInt
+	all, isPaced := p.mu.endpoints, p.timingLocked().slackOf(c) > 0
+	best, bestState, lowest := -1, working, math.MaxInt
 	for n := 0; n < len(all) && lowest > 0; n++ {
 		i := (from + n) % len(all)
-		if !usable(all[i]) || !c.acceptsLocked(all[i]) {
+		s := p.stateLocked(all[i])
+		if !usable(all[i]) || !c.acceptsLocked(all[i], s) {
 			continue
 		}
-		if penalty := p.penaltyLocked(all[i], c, now); penalty < lowest {
-			if best >= 0 && (c.slack == 0 || all[best].probed.state != working) {
+		if s < stalled && c.awaits != aCommit && !isPaced {
+			s = working // the call moves quickly if the endpoint has failed, so it needs no recent sign of life
+		}
+		if rank := c.rank(all[i], s); rank < lowest {
+			if best >= 0 && (!isPaced || bestState >= failing) {
 				p.refreshLocked(all[best]) // a skipped endpoint has no other way to show that it works
 			}
-			best, lowest = i, penalty
+			best, bestState, lowest = i, s, rank
 		}
 	}
 	if best >= 0 {
@@ -161,19 +204,19 @@ func (p *Pool) assignLocked(c *call, e *Endpoint) {
 	if c.endpoint != nil { // gRPC picks again if a connection has closed meanwhile
 		delete(c.endpoint.pending, c)
 	}
-	if e.pending == nil {
-		e.pending = map[*call]struct{}{}
-	}
 	c.endpoint, e.pending[c] = e, struct{}{}
 	c.expected = p.mu.own.lineage.ID
-	c.recorded = c.history != 0 && c.history == e.probed.history
+	c.recorded = c.history != 0 && c.history == e.history
 	p.awaitResponseLocked(c)
 	c.assigned = c.waiting
 	p.monitorLocked(e)
 }
 
-// finish records the result of a call, and returns its endpoint, or nil if none was chosen.
+// finish ends an attempt and records its result. It returns its endpoint, or nil if none was chosen.
 func (p *Pool) finish(c *call, err error) *Endpoint {
+	if c.abandon != nil {
+		defer c.abandon(nil)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e := c.endpoint
@@ -181,16 +224,14 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 		return nil
 	}
 	delete(e.pending, c)
+	p.scheduleCopyLocked(c) // stops the timer
 	if err == nil {
 		e.heard = time.Now()
-		if c.slack > 0 { // a member that serves the calls of a large fleet must not get a probe for each
-			e.probed.passed = e.heard
+		if p.timingLocked().slackOf(c) > 0 { // a member that serves the calls of a large fleet must not get a probe for each
+			e.passed = e.heard
 		}
 	} else if isTimeout(err) && time.Since(c.waiting) >= probeDelay { // otherwise the endpoint has had no chance
-		list := slices.DeleteFunc(p.mu.timeouts, func(t timeout) bool { return t.endpoint == e })
-		list = append(list, timeout{e, time.Now()})
-		// If more than half time out, the cluster has no quorum, and timeouts do not identify a faulty member.
-		p.mu.timeouts = list[max(0, len(list)-len(p.mu.endpoints)/2):]
+		p.recordTimeoutLocked(e)
 	}
 	return e
 }
@@ -199,15 +240,15 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 const movesMin = 6
 
 // prospects reports whether a gRPC call may move after this attempt, and whether another endpoint is worth an attempt.
-func (p *Pool) prospects(c *call) (mayMove, hasNext bool) {
+func (p *Pool) prospects(ctx context.Context, a *plan) (mayMove, hasNext bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	candidates := 0
 	for _, e := range p.mu.endpoints {
-		if e.stateLocked() < silent && !slices.Contains(c.tried, e) {
+		if p.stateLocked(e) < unhealthy && !slices.Contains(a.tried, e) {
 			candidates++
 		}
 	}
-	mayMove = c.pin.endpoint == nil && len(c.tried) < max(len(p.mu.endpoints), movesMin)
+	mayMove = ctx.Value(pinKey{}) == nil && len(a.tried) < max(len(p.mu.endpoints), movesMin)
 	return mayMove, mayMove && candidates > 1
 }

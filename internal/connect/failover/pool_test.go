@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -44,6 +45,8 @@ type member struct {
 	refusal atomic.Pointer[fault.Fault] // the result of all calls but probes
 	id      atomic.Value                // the ID and position of the last call
 
+	clients atomic.Int64 // the size of the fleet that probes report
+
 	losses atomic.Int64 // the number of further calls, other than probes, that get no response
 
 	probes, calls atomic.Int64
@@ -57,6 +60,7 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	if isProbe {
 		m.probes.Add(1)
 		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load(), Offset: m.offset.Load()}.String()))
+		s.SetTrailer(metadata.Pairs(heartbeatpb.ClientsHeader, fmt.Sprint(m.clients.Load())))
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {
 			response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
@@ -358,7 +362,7 @@ func TestTimeouts_SkipMembersTemporarily(t *testing.T) {
 			for _, m := range hung {
 				m.hungDisk.Store(false)
 			}
-			time.Sleep(skipTime)
+			time.Sleep(stallTime)
 			if c.failures(get) > 0 || hung[0].calls.Load() == 1 {
 				t.Errorf("%d members: the recovered member is not used", n)
 			}

@@ -2,9 +2,9 @@ package failover
 
 import (
 	"context"
+	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
@@ -22,10 +22,9 @@ const (
 // knownPosition is the position that probes have reported for the IDs of writes.
 type knownPosition struct {
 	requestid.Position
-	asked    time.Time     // when all endpoints were last probed
-	reported time.Time     // when any endpoint last reported
-	required time.Time     // writes wait for a report that is not older than this
-	probed   wake.Notifier // notified when a probe ends
+	asked    time.Time // when all endpoints were last probed
+	reported time.Time // when any endpoint last reported
+	required time.Time // writes wait for a report that is not older than this
 }
 
 // Position returns a recent position of the cluster. Its history ID is 0 if the cluster does not support request IDs, or
@@ -33,7 +32,7 @@ type knownPosition struct {
 func (p *Pool) Position(ctx context.Context) requestid.Position {
 	p.mu.Lock()
 	// In a large fleet, the position of the last heartbeat suffices. If a member finds it too old, the write starts over.
-	ageMax := p.budget.Clients().Slack()
+	ageMax := p.timingLocked().reuse
 	if ctx.Value(backgroundKey{}) != nil {
 		ageMax *= 4
 	}
@@ -45,6 +44,7 @@ func (p *Pool) Position(ctx context.Context) requestid.Position {
 		case known.History != 0 && age > positionAgeMax && time.Since(known.reported) > positionAgeMax:
 			known.required = time.Now()
 		}
+		p.mu.position.asked = time.Now()
 		p.probeAllLocked()
 	}
 	required := p.mu.position.required
@@ -67,15 +67,15 @@ func (p *Pool) expirePosition() {
 func (p *Pool) renewPosition(ctx context.Context, failed *Endpoint) requestid.Position {
 	now := time.Now()
 	p.mu.Lock()
+	p.mu.position.asked = now
 	p.probeAllLocked()
 	p.mu.Unlock()
 	return p.awaitReport(ctx, now, verifyTimeout, failed)
 }
 
 func (p *Pool) probeAllLocked() {
-	p.mu.position.asked = time.Now()
 	for _, e := range p.mu.endpoints {
-		if e.stateLocked() != excluded {
+		if p.stateLocked(e) != excluded {
 			p.probeLocked(e)
 		}
 	}
@@ -83,35 +83,20 @@ func (p *Pool) probeAllLocked() {
 
 // awaitReport returns the position once an endpoint that is not ignored has reported since a time, or all probes have
 // ended, or after limit.
-func (p *Pool) awaitReport(ctx context.Context, since time.Time, limit time.Duration, ignored *Endpoint) requestid.Position {
-	for end := time.Now().Add(limit); ; {
-		p.mu.Lock()
-		position, probed := p.mu.position.Position, p.mu.position.probed.Next()
-		reported, running := false, false
-		for _, e := range p.mu.endpoints {
-			if e != ignored && !e.probed.reported.Before(since) {
-				reported = true
-			}
-			if r := e.probed.latest; r != nil && !r.ended() {
-				running = true
-			}
-		}
-		p.mu.Unlock()
-		if reported || !running || time.Until(end) <= 0 || ctx.Err() != nil {
-			return position
-		}
-		select {
-		case <-probed:
-		case <-ctx.Done():
-		case <-time.After(time.Until(end)):
-		}
-	}
+func (p *Pool) awaitReport(ctx context.Context, since time.Time, limit time.Duration, ignored *Endpoint) (known requestid.Position) {
+	hasReported := func(e *Endpoint) bool { return e != ignored && !e.reported.Before(since) }
+	isProbed := func(e *Endpoint) bool { return e.probe != nil && e.probe.isRunning() }
+	p.awaitProbes(ctx, limit, func() bool {
+		known = p.mu.position.Position
+		return slices.ContainsFunc(p.mu.endpoints, hasReported) || !slices.ContainsFunc(p.mu.endpoints, isProbed)
+	})
+	return known
 }
 
 // reportLocked records the position in the response to a probe.
 func (p *Pool) reportLocked(e *Endpoint, position requestid.Position) {
-	e.probed.history, e.probed.reported = position.History, time.Now()
-	p.mu.position.reported = e.probed.reported
+	e.history, e.reported = position.History, time.Now()
+	p.mu.position.reported = e.reported
 	if known := &p.mu.position; position.History != known.History || position.Offset > known.Offset {
 		known.Position = position
 	}

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/pace"
@@ -23,28 +25,7 @@ const (
 	probeDelay    = 100 * time.Millisecond // most requests end before their endpoint is probed
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 10 * time.Second
-
-	// A probe is overdue after overdueBase + roundTrips*probeRecord.roundTrip. A new connection needs that many round
-	// trips.
-	overdueBase  = 500 * time.Millisecond
-	roundTrips   = 4
-	roundTripMax = 2 * time.Second
 )
-
-// probeRecord is what probes have found at an endpoint.
-type probeRecord struct {
-	state       state         // working, failing or silent
-	latest      *probe        // may be nil
-	passed      time.Time     // when a probe or a heartbeat has last shown that it works
-	roundTrip   time.Duration // a decaying maximum of the probes' durations
-	history     uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
-	lost        time.Time     // when checks last showed that some calls reach a failed member
-	recovered   time.Time     // when a probe last passed after one that failed
-	repetitions int           // how often calls were abandoned for that reason
-	reported    time.Time     // when a probe last passed or returned a position
-}
-
-func (e *Endpoint) overdueLocked() time.Duration { return overdueBase + roundTrips*e.probed.roundTrip }
 
 // A probe sends a health check, and another one whenever the last is overdue. The first response is its result.
 type probe struct {
@@ -57,22 +38,22 @@ type probe struct {
 
 // response is the result of a health check.
 type response struct {
-	ok       bool
+	err      error
 	position requestid.Position
 	took     time.Duration
 	overtook bool // the first check of the probe is still pending
 }
 
-func (r *probe) ended() bool {
+func (r *probe) isRunning() bool {
 	select {
 	case <-r.done:
-		return true
-	default:
 		return false
+	default:
+		return true
 	}
 }
 
-func (r *probe) passed() bool { return r.ended() && r.ok }
+func (r *probe) passed() bool { return !r.isRunning() && r.err == nil }
 
 // passesWithin waits for the result until the probe has run for a time.
 func (r *probe) passesWithin(ctx context.Context, limit time.Duration) bool {
@@ -84,9 +65,26 @@ func (r *probe) passesWithin(ctx context.Context, limit time.Duration) bool {
 	return r.passed()
 }
 
+// awaitProbes waits up to limit for a condition, which it evaluates under the pool's lock whenever a probe has ended.
+func (p *Pool) awaitProbes(ctx context.Context, limit time.Duration, holdsLocked func() bool) {
+	for end := time.Now().Add(limit); ; {
+		p.mu.Lock()
+		holds, probed := holdsLocked(), p.mu.probed.Next()
+		p.mu.Unlock()
+		if holds || time.Until(end) <= 0 || ctx.Err() != nil {
+			return
+		}
+		select {
+		case <-probed:
+		case <-ctx.Done():
+		case <-time.After(time.Until(end)):
+		}
+	}
+}
+
 // refreshLocked returns a probe of an endpoint that is running or recent.
 func (p *Pool) refreshLocked(e *Endpoint) *probe {
-	if r := e.probed.latest; r != nil && time.Since(r.began) < probeInterval {
+	if r := e.probe; r != nil && time.Since(r.began) < probeInterval {
 		return r
 	}
 	return p.probeLocked(e)
@@ -94,10 +92,13 @@ func (p *Pool) refreshLocked(e *Endpoint) *probe {
 
 // probeLocked starts a probe of an endpoint, unless one is running.
 func (p *Pool) probeLocked(e *Endpoint) *probe {
-	if r := e.probed.latest; r == nil || r.ended() {
-		e.probed.latest = p.startProbeLocked(pin{endpoint: e})
+	if r := e.probe; r == nil || !r.isRunning() {
+		e.probe = p.startProbeLocked(pin{endpoint: e})
+		if e.asked.IsZero() && e.probe.isRunning() {
+			e.asked = e.probe.began
+		}
 	}
-	return e.probed.latest
+	return e.probe
 }
 
 // startProbeLocked starts a probe, whose result is recorded if it is the latest of its endpoint by then. Without a
@@ -106,20 +107,15 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 	r := &probe{began: time.Now(), cancel: func() {}, done: make(chan struct{})}
 	conn, e := p.mu.conn, to.endpoint
 	if conn == nil {
-		r.ok = true
 		close(r.done)
 		return r
 	}
 	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), requestid.CaughtUpHeader, "true")
 	ctx, r.cancel = context.WithCancel(ctx)
-	overdue := e.overdueLocked()
-	second := overdue
-	if delay, loses := e.lostDelayLocked(); loses {
-		second = delay
-	} else if p.isNewcomerLocked() {
-		second = probeTimeout
-	} else if len(p.mu.endpoints) > 1 {
-		second += p.budget.Clients().Slack() // the other endpoints are a better remedy
+	overdue := e.probeLimit()
+	second := overdue + p.timingLocked().recheck
+	if time.Since(e.overtaken) < lossMemory {
+		second = promptBase + roundTrips*e.roundTrip
 	}
 	p.running.Go(func() {
 		defer r.cancel()
@@ -128,39 +124,44 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		close(r.done)
-		p.mu.position.probed.Broadcast()
-		if e.probed.latest == r {
+		p.mu.probed.Broadcast()
+		if e.probe == r {
 			p.recordLocked(e, r)
 		}
 	})
 	return r
 }
 
+// recordLocked adds the result of a probe to the evidence.
 func (p *Pool) recordLocked(e *Endpoint, r *probe) {
-	if r.ok || r.position.History != 0 { // a member that is catching up honors IDs too
+	now := time.Now()
+	e.failed = r.err != nil
+	if !e.failed || r.position.History != 0 { // a member that is catching up honors IDs too
 		p.reportLocked(e, r.position)
 	}
-	// One recovery follows each election. Two in a short time suggest a balancer with a member that is cut off.
-	alternates := false
-	if r.ok && e.probed.state == failing && len(p.mu.endpoints) == 1 {
-		alternates = time.Since(e.probed.recovered) < probeTimeout
-		e.probed.recovered = time.Now()
+	if !isTimeout(r.err) {
+		e.asked = time.Time{}
 	}
-	switch {
-	case r.ok:
-		e.probed.state, e.probed.roundTrip = working, min(max(r.took, e.probed.roundTrip*3/4), roundTripMax)
-		e.heard, e.probed.passed, e.spare.due = time.Now(), r.began, time.Time{}
-	case r.took > overdueBase:
-		e.probed.state = silent
-	default:
-		e.probed.state = failing
+	if e.refused && !e.failed {
+		e.recovered = now
 	}
-	if alternates || (r.ok && r.overtook) {
-		e.probed.lost = time.Now()
+	e.refused = isRefusal(r.err)
+	if e.failed {
+		return
 	}
-	if r.ok && e.losesCallsLocked() {
-		p.repeatLostLocked(e, r)
+	e.heard, e.passed, e.spare.due = now, r.began, time.Time{}
+	e.roundTrip = min(max(r.took, e.roundTrip*3/4), roundTripMax)
+	if r.overtook {
+		e.overtaken = now
 	}
+	for c := range e.pending {
+		p.scheduleCopyLocked(c)
+	}
+}
+
+// isRefusal reports whether a health check has failed at a member of the cluster, rather than on the way there.
+func isRefusal(err error) bool {
+	return err != nil && isFault(err, fault.All...) && !errors.Is(err, errForeign)
 }
 
 // firstResponse sends health checks until one of them ends: the second after a delay, and further ones at an interval.
@@ -175,7 +176,7 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 			began := time.Now()
 			position, err := p.checkHealth(ctx, conn)
 			select {
-			case results <- response{ok: err == nil, position: position, took: time.Since(began)}:
+			case results <- response{err: err, position: position, took: time.Since(began)}:
 			default:
 			}
 		})

@@ -1,10 +1,6 @@
 package failover
 
-import (
-	"time"
-
-	"slices"
-)
+import "time"
 
 // A failed endpoint gets its first spare connection after spareDelay, which outlasts most elections. The pause doubles
 // after each one that fails, so that clients do not flood a cluster without a quorum with handshakes.
@@ -20,27 +16,18 @@ type spareRecord struct {
 	trying bool // a goroutine runs Pool.trySpare
 }
 
-// isNewcomerLocked reports whether none of several endpoints has responded yet, soon after the pool's start. They are more
-// likely to be busy with other new clients than to have failed together. The pool does not know the size of the fleet, so its
-// budget would not restrain it. It therefore waits for its first requests and connections, instead of adding to them.
-func (p *Pool) isNewcomerLocked() bool {
-	const newcomerTime = time.Minute
-	hasResponded := func(e *Endpoint) bool { return !e.heard.IsZero() }
-	return len(p.mu.endpoints) > 1 && !slices.ContainsFunc(p.mu.endpoints, hasResponded) && time.Since(p.created) < newcomerTime
-}
-
 // considerSpare is called while an endpoint fails a probe and no other endpoint passes one.
 func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.probed.state == working { // a spare connection has just replaced the failed one
+	if e.probe.passed() { // a spare connection has just replaced the failed one
 		return
 	}
 	s := &e.spare
 	if s.due.IsZero() {
 		s.due, s.pause = failed.began.Add(spareDelay), spareDelay/4
 	}
-	if s.trying || p.isNewcomerLocked() || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
+	if s.trying || !p.timingLocked().opensSpares || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
 		return
 	}
 	for c := range e.pending {
@@ -50,7 +37,7 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	}
 	s.trying = true
 	delayMax := 8 * (s.pause - spareDelay/4) // the first one is not delayed, since a lease may depend on it
-	current, limit := e.link, e.overdueLocked()+min(s.pause, spareDelay)
+	current, limit := e.link, e.probeLimit()+min(s.pause, spareDelay)
 	p.running.Go(func() {
 		p.budget.Wait(p.ctx, delayMax)
 		began := time.Now()
@@ -85,8 +72,8 @@ func (p *Pool) trySpare(e *Endpoint, current *link, limit time.Duration) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e.probed.latest.cancel()
-	e.probed.latest = r
+	e.probe.cancel()
+	e.probe = r
 	p.recordLocked(e, r)
 	e.useLinkLocked(spare)
 }

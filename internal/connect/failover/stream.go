@@ -27,7 +27,11 @@ func (p *Pool) newStream(
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
 	}
-	if err := s.attempt(call{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil, prompt: s.rule == renews}); err != nil {
+	first := plan{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil}
+	if s.rule == renews || s.rule == restartsList {
+		first.awaits = aRead
+	}
+	if err := s.attempt(first); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -42,7 +46,6 @@ type stream struct {
 
 	// The current attempt. Only a stream with one request has several, and its caller has sent that before it receives.
 	grpc.ClientStream
-	ctx     context.Context
 	call    *call
 	series  series
 	request any // set while the stream can restart
@@ -51,22 +54,16 @@ type stream struct {
 func (s *stream) resumes() bool  { return s.rule == resumes || s.rule == renews }
 func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restartsList }
 
-func (s *stream) attempt(next call) error {
-	ctx, c := s.pool.newCall(s.caller, next)
-	ctx, cancel := context.WithCancelCause(ctx)
-	if s.rule != stays {
-		c.abandon = cancel
-	}
-	finish := func(error) {
-		s.pool.finish(c, context.Canceled) // the deadline of a stream says nothing about its endpoint
-		cancel(nil)
-	}
-	inner, err := s.open(ctx, finish)
+func (s *stream) attempt(next plan) error {
+	c := s.pool.newCall(s.caller, next, s.rule != stays)
+	c.resent = len(next.tried)
+	finish := func(error) { s.pool.finish(c, context.Canceled) } // the deadline of a stream says nothing about its endpoint
+	inner, err := s.open(c.ctx, finish)
 	if err != nil {
 		finish(err)
-		return causeOf(ctx, err)
+		return causeOf(c.ctx, err)
 	}
-	s.ClientStream, s.ctx, s.call = inner, ctx, c
+	s.ClientStream, s.call = inner, c
 	return nil
 }
 
@@ -101,7 +98,7 @@ func (s *stream) RecvMsg(m any) error {
 		if s.resumes() && errors.Is(err, ErrLearner) && s.leaveLearner() {
 			return status.Error(codes.Unavailable, fault.LearnerUnsupported.Text) // callers resume after this code
 		}
-		if err = s.restart(causeOf(s.ctx, err)); err != nil {
+		if err = s.restart(causeOf(s.call.ctx, err)); err != nil {
 			return err
 		}
 	}
@@ -136,7 +133,7 @@ func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
 		p.budget.Observe(pace.Clients(r.Clients))
 		p.reportLocked(e, requestid.ParsePosition(r.Position))
-		e.probed.passed = e.heard
+		e.passed = e.heard
 	}
 }
 
@@ -146,11 +143,11 @@ func (s *stream) restart(cause error) error {
 		return cause
 	}
 	failed := s.pool.finish(s.call, context.Canceled)
-	mayMove, hasNext := s.pool.prospects(s.call)
+	mayMove, hasNext := s.pool.prospects(s.caller, &s.call.plan)
 	if failed == nil || !mayMove || s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext}) != move {
 		return cause
 	}
-	if err := s.attempt(call{conn: s.call.conn, tried: append(s.call.tried, failed)}); err != nil {
+	if err := s.attempt(plan{conn: s.call.conn, awaits: s.call.awaits, tried: append(s.call.tried, failed)}); err != nil {
 		return err
 	}
 	if err := s.ClientStream.SendMsg(s.request); err != nil && err != io.EOF { // io.EOF: RecvMsg returns the reason
@@ -165,10 +162,10 @@ func (s *stream) leaveLeaderless() bool {
 	p := s.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.call.endpoint == nil || s.caller.Value(backgroundKey{}) == nil || !p.budget.Clients().IsLarge() {
+	if s.call.endpoint == nil || p.timingLocked().slackOf(s.call) == 0 {
 		return false
 	}
-	s.call.endpoint.probed.state = failing
+	s.call.endpoint.failed = true
 	return true
 }
 
@@ -183,7 +180,7 @@ func (s *stream) leaveLearner() bool {
 	if c.endpoint == nil || len(p.mu.endpoints) == 1 {
 		return false
 	}
-	c.endpoint.probed.state = failing
+	c.endpoint.failed = true
 	series, now := &p.mu.learners, time.Now()
 	if now.Sub(series.last) > 4*pauseMax { // no caller has been retrying
 		series.first = now

@@ -79,7 +79,7 @@ func (p *Pool) rejectedAsForeign(ctx context.Context, c *call) (changed bool) {
 	defer p.mu.Unlock()
 	changed = own.lineage.ID != c.expected
 	if !changed && c.endpoint != nil {
-		c.endpoint.probed.state = failing
+		c.endpoint.failed = true
 	}
 	return changed
 }
@@ -90,7 +90,7 @@ func (p *Pool) survey(ctx context.Context) ownCluster {
 	defer p.mu.Unlock()
 	own, conn, endpoints := &p.mu.own, p.mu.conn, p.mu.endpoints
 	hasChoice := len(endpoints) > 1 || own.expected != nil
-	if own.running == nil && conn != nil && hasChoice && time.Since(own.surveyed) >= probeInterval+p.budget.Clients().Slack() {
+	if own.running == nil && conn != nil && hasChoice && time.Since(own.surveyed) >= probeInterval+p.timingLocked().reuse {
 		own.running = make(chan struct{})
 		p.running.Go(func() { p.conclude(endpoints, p.collect(conn, endpoints)) })
 	}
@@ -157,11 +157,11 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) {
 	var names []string
 	configured := 0
 	for i, e := range endpoints {
-		if !e.checked.discovered {
+		if !e.discovered {
 			configured++
 		}
 		if l := reported[i]; !l.ID.IsZero() {
-			votes = append(votes, lineage.Vote{Lineage: l.Lineage, Discovered: e.checked.discovered, Superseded: l.superseded})
+			votes = append(votes, lineage.Vote{Lineage: l.Lineage, Discovered: e.discovered, Superseded: l.superseded})
 			names = append(names, fmt.Sprintf("%s has the history ID %s", e.Address, l.ID))
 		}
 	}

@@ -50,7 +50,7 @@ func (p *Pool) write(ctx context.Context, r *request) error {
 // writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a lineage (R8).
 func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error {
 	deadline := time.Now().Add(repeatTimeout)
-	first, then, err := p.deliver(ctx, call{request: r, write: true, history: history})
+	first, then, err := p.deliver(ctx, plan{request: r, awaits: aCommit, history: history})
 	if isFault(err, fault.AttemptTooOld) {
 		p.expirePosition()
 	}
@@ -64,12 +64,12 @@ func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error 
 		uncertain = statusOf(fault.TimeoutConnectionLost)
 	}
 	var retry Backoff
-	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, copyDelay); {
-		asked := time.Now()
-		if p.renewPosition(ctx, failed).History != history {
+	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, writeLimit); {
+		next, ok := p.repetitionOf(ctx, r, history, failed, failed)
+		if !ok {
 			break
 		}
-		c, _, err := p.deliver(ctx, call{request: r, write: true, history: history, reportedAfter: asked, tried: []*Endpoint{failed}})
+		c, _, err := p.deliver(ctx, next)
 		if isOutcome(err) {
 			return err
 		}

@@ -126,7 +126,7 @@ func TestWrite_IsCopiedIfItIsLost(t *testing.T) {
 		c.reportHistory()
 		c.members[0].losses.Store(1)
 		began := time.Now()
-		if err := c.putOnce(); err != nil || time.Since(began).Round(time.Millisecond) != copyDelay {
+		if err := c.putOnce(); err != nil || time.Since(began).Round(time.Millisecond) != writeLimit {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
@@ -148,7 +148,7 @@ func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
 func TestWrite_StaysUncertainAfterACopy(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, c *cluster) {
 		c.reportHistory()
-		c.members[0].work.Store(int64(2 * copyDelay))
+		c.members[0].work.Store(int64(2 * writeLimit))
 		c.members[1].losses.Store(1)
 		for _, m := range c.members {
 			m.refusal.Store(fault.NoSpace)

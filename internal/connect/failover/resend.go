@@ -1,0 +1,203 @@
+package failover
+
+import (
+	"context"
+	"math"
+	"reflect"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+)
+
+// A call can be lost while its endpoint passes probes: a follower forwards a write on a connection that breaks, or a balancer
+// sends a call to a frozen member. The client cannot distinguish that from a slow call. There is one rule for all calls that
+// are safe to repeat: one that is overdue gets a copy, within the client's budget. evidence.callLimit says when that is.
+//
+// A unary call continues beside its copy, and the first result counts. It may only be slow, and the repetition of a write cannot
+// always return the response. The caller of a stream or an HTTP request can read only one response, so there the copy replaces
+// the original. Either way, each copy gets half as much time again as the one before.
+
+// copiesMax limits the concurrent copies of a pool's unary calls, which add to the load of a cluster that is only slow.
+const copiesMax = 32
+
+// resending is the state of the copies of one call.
+type resending struct {
+	running sync.WaitGroup // Pool.resend
+
+	// Protected by Pool.mu.
+	timer   *time.Timer // calls Pool.resend; may be nil
+	blocked bool        // Pool.resend is running, or has sent the last useful copy
+
+	// Owned by Pool.resend.
+	sent  bool         // a copy may have reached a member
+	adopt func() error // if a copy has found the outcome, it passes that to the caller
+}
+
+// awaitResponseLocked records that a call waits for a response from now on.
+func (p *Pool) awaitResponseLocked(c *call) {
+	c.waiting = time.Now()
+	if c.endpoint != nil {
+		wake.Up(c.endpoint.wake)
+		p.scheduleCopyLocked(c)
+	}
+}
+
+// limitLocked returns how long a call may wait for its response, or false unless it is waiting and may get a copy.
+func (p *Pool) limitLocked(c *call) (time.Duration, bool) {
+	e, t := c.endpoint, p.timingLocked()
+	if _, pending := e.pending[c]; !pending || c.waiting.IsZero() || c.abandon == nil || !c.isRepeatableLocked() || c.copies.blocked {
+		return 0, false
+	}
+	limit, exists := e.callLimit(c.awaits, t, time.Now())
+	if exists && c.request == nil && (e.failed || p.stateLocked(e) == silent) {
+		return 0, false // this copy would replace the original (F2)
+	}
+	if c.awaits == aCommit {
+		limit += t.slackOf(c)
+	}
+	return time.Duration(float64(limit) * math.Pow(1.5, float64(c.resent))), exists
+}
+
+// scheduleCopyLocked sets the timer of a call. It is called whenever the call may have got a shorter limit.
+func (p *Pool) scheduleCopyLocked(c *call) {
+	if c.copies.timer != nil {
+		c.copies.timer.Stop()
+	}
+	if limit, exists := p.limitLocked(c); exists {
+		since := c.waiting
+		c.copies.timer = time.AfterFunc(time.Until(since.Add(limit)), func() { p.resend(c, since) })
+	}
+}
+
+// resend sends one copy of a call, if that still waits for the same response.
+func (p *Pool) resend(c *call, since time.Time) {
+	p.mu.Lock()
+	limit, exists := p.limitLocked(c)
+	if !exists || !c.waiting.Equal(since) {
+		p.mu.Unlock()
+		return
+	}
+	c.copies.blocked = true
+	c.copies.running.Add(1)
+	defer c.copies.running.Done()
+	slow := c.endpoint
+	p.mu.Unlock()
+
+	isLast := false
+	if c.request == nil {
+		p.budget.Wait(c.ctx, limit) // not for long, since a stream may carry a renewal
+	} else if pause.For(c.ctx, time.Until(since.Add(limit+c.request.uploadTime()))) && p.budget.Wait(c.ctx, heartbeat.DelayMax) {
+		isLast = p.sendCopy(c, slow, limit)
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.request == nil && c.waiting.Equal(since) {
+		c.abandon(ErrAbandoned)
+	}
+	c.copies.blocked = isLast || c.ctx.Err() != nil
+	c.resent++
+	p.scheduleCopyLocked(c)
+}
+
+// sendCopy sends a copy of a unary call, and waits up to limit for the outcome. It reports whether further ones are useless.
+func (p *Pool) sendCopy(original *call, slow *Endpoint, limit time.Duration) (isLast bool) {
+	ctx, cancel := context.WithCancel(original.ctx) // a deadline would count as a timeout of the endpoint
+	defer cancel()
+	defer time.AfterFunc(limit, cancel).Stop()
+	select {
+	case p.copies <- struct{}{}:
+	case <-ctx.Done():
+		return false
+	}
+	r, adopt := original.request.clone()
+	err := ErrUnavailable
+	if next, ok := p.repetitionOf(ctx, r, original.history, slow, nil); ok {
+		c := p.newCall(ctx, next, false)
+		err = r.send(c.ctx)
+		original.copies.sent = p.finish(c, err) != nil || original.copies.sent
+	}
+	<-p.copies
+
+	// Of the errors of a write, only a recorded refusal holds for the original too.
+	if err == nil || isFault(err, requestid.Refusals...) || (original.awaits == aRead && endingOf(err) == answered && !Transient(err)) {
+		original.copies.adopt = func() error { adopt(); return err }
+		original.abandon(nil)
+	}
+	<-ctx.Done()
+	return isOutcome(err) // if the response is gone, only the original can return it
+}
+
+// repetitionOf plans another attempt of a read, or of a write with an ID in a history, after one at the endpoint former. It returns
+// false unless an endpoint that is not ignored shows that the cluster still has that history (R8).
+func (p *Pool) repetitionOf(ctx context.Context, r *request, history uint64, former, ignored *Endpoint) (_ plan, ok bool) {
+	next := plan{conn: r.conn, request: r, awaits: aRead, tried: []*Endpoint{former}}
+	if history == 0 {
+		return next, true
+	}
+	next.awaits, next.history, next.reportedAfter = aCommit, history, time.Now()
+	return next, p.renewPosition(ctx, ignored).History == history
+}
+
+// send makes one attempt of a unary call, and returns the result of that attempt and its copies.
+func (p *Pool) send(c *call) error {
+	err := causeOf(c.ctx, c.request.send(c.ctx))
+	p.finish(c, err)
+	c.copies.running.Wait()
+	switch {
+	case err == nil:
+		return nil
+	case c.copies.adopt != nil:
+		return c.copies.adopt()
+	case c.copies.sent && c.awaits == aCommit && !isOutcome(err) && !isUncertain(err) && !isTimeout(err):
+		return statusOf(fault.Timeout) // this attempt was not executed, but a copy may have been
+	}
+	return err
+}
+
+// clone returns a request with its own response, and a function that passes that response to the caller of r.
+func (r *request) clone() (_ *request, adopt func()) {
+	c := *r
+	c.out, c.options = reflect.New(reflect.TypeOf(r.out).Elem()).Interface(), nil
+	var header, trailer metadata.MD
+	var server peer.Peer
+	for _, option := range r.options {
+		switch option.(type) {
+		case grpc.HeaderCallOption:
+			option = grpc.Header(&header)
+		case grpc.TrailerCallOption:
+			option = grpc.Trailer(&trailer)
+		case grpc.PeerCallOption:
+			option = grpc.Peer(&server)
+		}
+		c.options = append(c.options, option)
+	}
+	return &c, func() {
+		if out, ok := r.out.(proto.Message); ok {
+			proto.Reset(out)
+			proto.Merge(out, c.out.(proto.Message))
+		} else { // the proxy does not decode responses
+			reflect.ValueOf(r.out).Elem().Set(reflect.ValueOf(c.out).Elem())
+		}
+		for _, option := range r.options {
+			switch o := option.(type) {
+			case grpc.HeaderCallOption:
+				*o.HeaderAddr = header
+			case grpc.TrailerCallOption:
+				*o.TrailerAddr = trailer
+			case grpc.PeerCallOption:
+				*o.PeerAddr = server
+			}
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package failover
+
+import (
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+)
+
+// holdElection lets the pool see that no member has a leader for a while.
+func (c *cluster) holdElection() {
+	c.watch()
+	for _, isLeaderless := range []bool{true, false} {
+		for _, m := range c.members {
+			m.cutOff.Store(isLeaderless)
+		}
+		time.Sleep(6 * time.Second)
+	}
+}
+
+// slowRead returns the number of requests that one slow read causes.
+func (c *cluster) slowRead(takes time.Duration) int64 {
+	before, _ := c.received()
+	for _, m := range c.members {
+		m.work.Store(int64(takes))
+	}
+	began := time.Now()
+	if _, err := c.Do(Background(c.t.Context()), get); err != nil || time.Since(began) != takes {
+		c.t.Errorf("a read of %v has taken %v: %v", takes, time.Since(began), err)
+	}
+	after, _ := c.received()
+	return after - before
+}
+
+func TestRead_ContinuesBesideItsCopiesWhileChecksAreRefused(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.holdElection()
+		if n := c.slowRead(time.Second); n != 4 { // after 0.2, 0.4 and 0.7 s
+			t.Errorf("%d requests soon after a refusal", n)
+		}
+		time.Sleep(lossMemory)
+		if n := c.slowRead(time.Minute); n != 1 {
+			t.Errorf("%d requests long after a refusal", n)
+		}
+	})
+}
+
+func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		simulate(t, size, func(t *testing.T, c *cluster) {
+			for _, m := range c.members {
+				m.clients.Store(5000)
+			}
+			c.reportHistory()
+			c.holdElection()
+			_, before := c.received()
+			n := c.slowRead(30 * time.Second)
+			if _, probes := c.received(); n != 1 || probes-before > 12 { // one in 5 s, each for the watch and the read
+				t.Errorf("%d endpoints: %d requests and %d probes", size, n, probes-before)
+			}
+		})
+	}
+}
+
+func TestReconnecting_IsNotChargedWithoutASpare(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		for _, m := range c.members {
+			m.clients.Store(5000)
+		}
+		c.failures(get)
+		c.members[0].server.Stop()
+		time.Sleep(time.Minute)
+		if delay := c.pool.Budget().Spend(heartbeat.DelayMax); delay > 0 || c.dials.Load() < 20 {
+			t.Errorf("after %d attempts to connect, a repetition waits %v", c.dials.Load(), delay)
+		}
+	})
+}

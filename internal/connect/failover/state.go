@@ -1,0 +1,120 @@
+package failover
+
+import "time"
+
+// evidence is what a pool has observed at an endpoint. The rest of the package only records it; the functions of this file
+// draw the conclusions, and read no clock.
+type evidence struct {
+	heard    time.Time // when a call or probe last succeeded
+	timedOut time.Time // when a call last reached its deadline
+
+	// From probes, and from the heartbeats that replace them.
+	passed    time.Time     // when it was last shown to work
+	asked     time.Time     // since when probes have had no response; zero if the last one has had one
+	failed    bool          // it has failed the last probe, or has rejected a call since for a reason that lasts
+	refused   bool          // a member has responded to the last probe that it cannot serve
+	recovered time.Time     // when a probe last passed after such a response
+	overtaken time.Time     // when a health check last remained without a response, although a later one passed
+	roundTrip time.Duration // a decaying maximum of the durations of health checks
+	history   uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
+	reported  time.Time     // when it last passed or returned a position
+
+	// From the checks of a proxy.
+	discovered bool   // its address was not configured
+	foreign    bool   // it belongs to another cluster
+	problem    string // why it has not passed the last check; empty if it has, or is never checked
+}
+
+func (e *evidence) isHealthy() bool { return e.problem == "" }
+
+// state is a pool's judgment of an endpoint. Lower is better.
+type state int
+
+const (
+	working    state = iota
+	quiet            // nothing speaks against it, but it has not responded recently
+	unrecorded       // it has not reported the cluster's history ID, so a write there could not be repeated
+	stalled          // a call has timed out. A member passes probes even if its disk hangs
+	failing          // it is unreachable, has no leader, is catching up or is a learner
+	unhealthy        // it has not passed the proxy's check, but can explain that to a caller
+	silent           // a probe is overdue, and nothing else arrives either
+	excluded         // it may belong to another cluster, so it receives only pinned calls
+)
+
+// stallTime is how long an endpoint is avoided after a timeout.
+const stallTime = 20 * time.Second
+
+// judge returns the state of an endpoint. silence is the time since anything has arrived on its connection, and history is the
+// ID in the pool's position.
+func judge(e *evidence, t timing, silence time.Duration, history uint64, now time.Time) state {
+	switch limit := e.probeLimit(); {
+	case !e.isHealthy() && (e.discovered || e.foreign):
+		return excluded
+	case !e.asked.IsZero() && now.Sub(e.asked) >= limit && silence >= limit: // otherwise the probe is queued behind other traffic
+		return silent
+	case !e.isHealthy():
+		return unhealthy
+	case e.failed:
+		return failing
+	case now.Sub(e.timedOut) < stallTime:
+		return stalled
+	case history != 0 && e.history != history:
+		return unrecorded
+	case now.Sub(e.heard) > t.fresh:
+		return quiet
+	}
+	return working
+}
+
+const (
+	// A probe is overdue after overdueBase and roundTrips round trips. A new connection needs that many.
+	overdueBase  = 500 * time.Millisecond
+	roundTrips   = 4
+	roundTripMax = 2 * time.Second
+
+	// writeLimit is longer than a member holds a call that it hands back, and than the pool needs to leave a frozen member.
+	writeLimit = 1500 * time.Millisecond
+
+	// promptBase suits an operation with several calls and one deadline. The registration of an instance has up to five calls
+	// and 2.5 s by default, which is enough if each of them is lost twice.
+	promptBase = 200 * time.Millisecond
+
+	// eventBase is no multiple of probeInterval. Otherwise a balancer that takes its members in turn could send each new
+	// stream to the same one.
+	eventBase = 750 * time.Millisecond
+
+	// lossMemory is how long a lost or refused health check shortens the limits of calls.
+	lossMemory = 10 * time.Second
+)
+
+// probeLimit returns the time after which a probe is overdue.
+func (e *evidence) probeLimit() time.Duration { return overdueBase + roundTrips*e.roundTrip }
+
+// An expectation says what the response to a call depends on.
+type expectation int
+
+const (
+	anEvent expectation = iota // a watch, or an HTTP request, which may be a long poll
+	aRead                      // a read or a renewal
+	aCommit                    // a write
+)
+
+// callLimit returns the time after which a call is overdue, or false if it may take any time.
+//
+// A read may be long, and a watch may be silent, so their duration alone means nothing. They have a limit only while the
+// endpoint passes some health checks and not others, since it may treat calls alike. A write always has one, because it can
+// also be lost between two members.
+func (e *evidence) callLimit(awaits expectation, t timing, now time.Time) (_ time.Duration, exists bool) {
+	loses := now.Sub(e.overtaken) < lossMemory
+	holds := now.Sub(e.recovered) < lossMemory && t.copiesAfterRefusal // a member without a leader holds calls
+	limit := promptBase + roundTrips*e.roundTrip
+	switch {
+	case awaits == anEvent:
+		return eventBase + roundTrips*e.roundTrip, loses
+	case awaits == aRead:
+		return limit, loses || holds
+	case loses || holds:
+		return min(limit, writeLimit), true
+	}
+	return writeLimit, true
+}

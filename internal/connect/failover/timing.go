@@ -1,0 +1,99 @@
+package failover
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/rules/pace"
+)
+
+// situation is what the times of a pool depend on.
+type situation struct {
+	fleet     pace.Clients
+	endpoints int
+	period    time.Duration // the shortest time between two renewals of a lease, at most a third of its TTL; 0 without leases
+	age       time.Duration // of the pool
+	hasHeard  bool          // an endpoint has responded
+}
+
+// timing is all that a pool does differently in a large fleet, with one endpoint, or at its start.
+type timing struct {
+	slack    time.Duration // how much more patient than an application's call one in the background is
+	fresh    time.Duration // how long a response shows that an endpoint is alive
+	idle     time.Duration // the interval of probes while only streams, long polls and background calls are pending
+	longWait time.Duration // a call that has waited this long at a working member is a long poll, or is slow because the member is
+	recheck  time.Duration // added to the time after which a probe sends its second health check
+	reuse    time.Duration // how long the pool uses a position or a survey, beyond the time in a small fleet
+
+	opensSpares        bool
+	copiesAfterRefusal bool // see evidence.callLimit
+}
+
+const (
+	idleInterval = 2 * time.Second // of the probes at an only endpoint, which streams can hardly leave
+	newcomerTime = time.Minute
+)
+
+func timingOf(s situation) timing {
+	t := timing{slack: s.fleet.Slack(), reuse: s.fleet.Slack(), longWait: probeTimeout, opensSpares: true}
+	if s.period > 0 {
+		// A member is probed at the latest when half of a TTL has passed, which leaves time to renew the lease at another.
+		t.slack = min(t.slack, max(s.period*3/2-probeInterval, 0))
+	}
+	t.fresh, t.idle = time.Second+t.slack, probeInterval+t.slack
+	if s.fleet.IsLarge() {
+		t.longWait = idleInterval
+	}
+	switch {
+	case s.endpoints == 1:
+		// In a large fleet, a refusal often means an election under overload, which copies would prolong.
+		t.idle, t.copiesAfterRefusal = max(t.idle, idleInterval), !s.fleet.IsLarge()
+	case !s.hasHeard && s.age < newcomerTime:
+		// The members are more likely to be busy with other new clients than to have failed together. A newcomer does not
+		// know the size of the fleet, so its budget would not restrain it. It waits for its first requests and connections.
+		t.recheck, t.opensSpares = probeTimeout, false
+	default:
+		t.recheck = s.fleet.Slack() // the other endpoints are a better remedy
+	}
+	return t
+}
+
+// slackOf returns the additional patience of a call.
+func (t timing) slackOf(c *call) time.Duration {
+	if c.background {
+		return t.slack
+	}
+	return 0
+}
+
+func (p *Pool) timingLocked() timing {
+	return timingOf(situation{
+		fleet: p.budget.Clients(), endpoints: len(p.mu.endpoints), period: p.mu.period, age: time.Since(p.created),
+		hasHeard: slices.ContainsFunc(p.mu.endpoints, func(e *Endpoint) bool { return !e.heard.IsZero() }),
+	})
+}
+
+// FollowHoldings shortens the pool's times as far as the leases of its client need that, until ctx ends. An owner removes its
+// holding while it renews the lease itself, which is when the times matter most. So a period is remembered for a while.
+func (p *Pool) FollowHoldings(ctx context.Context, holdings *heartbeat.Holdings) {
+	const memory = time.Minute
+	for seen := (time.Time{}); ctx.Err() == nil; {
+		period, added := holdings.Period()
+		p.mu.Lock()
+		if period <= p.mu.period || time.Since(seen) > memory {
+			p.mu.period, seen = min(period, time.Hour), time.Now()
+		}
+		for _, e := range p.mu.endpoints {
+			wake.Up(e.wake)
+		}
+		p.mu.Unlock()
+		select {
+		case <-added:
+		case <-time.After(memory / 2):
+		case <-ctx.Done():
+		}
+	}
+}
