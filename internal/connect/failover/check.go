@@ -3,33 +3,13 @@ package failover
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"github.com/kvorum/kvorum/rpc"
 )
 
-// A check is a linearizable read. Unlike a probe, it needs a quorum and a working disk, and identifies the member and its
-// cluster. A proxy needs that to report its own health, and to use addresses from the member list. Commands trust their
-// endpoints, and make no checks.
-
-const checkTimeout = 1500 * time.Millisecond
-
-// Problems that a check reports.
-const (
-	otherLineage = "belongs to another cluster than the other endpoints" // only a survey changes the lineage
-	noClusterID  = "does not report its cluster ID"                      // a probe would not find out more
-)
+// A proxy checks its endpoints all the time, because it has to report its own health, and uses addresses from the member
+// list. This file passes the results to the pool. Commands make no such checks, so all their endpoints count as healthy.
 
 // Member describes an endpoint according to its latest check.
 type Member struct {
@@ -87,95 +67,19 @@ func find(endpoints []*Endpoint, address string) *Endpoint {
 	return nil
 }
 
-func (p *Pool) recordDial(address string, err error) {
+// A Verdict is the result of a check.
+type Verdict struct {
+	Problem  string // empty if the endpoint is healthy
+	Foreign  bool   // the problem is that it belongs to another cluster
+	MemberID uint64 // 0 if it is unknown
+}
+
+// Record records the result of a check, and reports whether the endpoint has become healthy, unhealthy or foreign.
+func (p *Pool) Record(e *Endpoint, v Verdict) (changed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e := find(p.mu.endpoints, address); e != nil {
-		e.dialErr = err
-	}
-}
-
-// CheckOptions configures Pool.Check. All fields are required.
-type CheckOptions struct {
-	// BeginRead is called before each read. The function that it returns receives the header of the response.
-	BeginRead func() func(cluster uint64, revision int64)
-
-	// Ready reports whether an endpoint passes its readiness probe.
-	Ready func(context.Context, *Endpoint) bool
-
-	// Replaced is called if no endpoint is healthy and a configured one belongs to another cluster now. The next check
-	// adopts that cluster.
-	Replaced func(former uint64)
-}
-
-// Check checks all endpoints, and reports whether any has become healthy, unhealthy or foreign.
-func (p *Pool) Check(ctx context.Context, o CheckOptions) bool {
-	_ = p.awaitCluster(ctx, nil, false) // only writes fail
-	var changed atomic.Bool
-	var checks sync.WaitGroup
-	for _, e := range p.Endpoints() {
-		checks.Go(func() {
-			if p.check(ctx, e, o) {
-				changed.Store(true)
-			}
-		})
-	}
-	checks.Wait()
-	if former := p.forgetReplacedCluster(); former != 0 {
-		o.Replaced(former)
-	}
-	return changed.Load()
-}
-
-func (p *Pool) forgetReplacedCluster() (former uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	replaced := func(e *Endpoint) bool { return !e.discovered && e.foreign && e.problem != otherLineage }
-	if slices.ContainsFunc(p.mu.endpoints, replaced) && !slices.ContainsFunc(p.mu.endpoints, (*Endpoint).isHealthy) {
-		former, p.mu.cluster = p.mu.cluster, 0
-	}
-	return former
-}
-
-func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed bool) {
-	p.mu.Lock()
-	conn, wasHealthy := p.mu.conn, e.isHealthy()
-	p.mu.Unlock()
-
-	timed, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	ready := make(chan bool, 1)
-	// A read is slow after the time that makes a probe overdue. The rest remains for asking whether the member is only busy.
-	slow := time.AfterFunc(checkTimeout/3, func() {
-		p.mu.Lock()
-		p.suspectLocked(e)
-		p.mu.Unlock()
-		ready <- wasHealthy && o.Ready(timed, e)
-	})
-	observe := o.BeginRead()
-	// The member must not seem unhealthy because the calls of clients fill the connection.
-	urgent := metadata.AppendToOutgoingContext(Pin(timed, e), rpc.Urgent, "true")
-	r, err := pb.NewKVClient(conn).Range(urgent, &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
-	cancel()
-	applying := !slow.Stop() && <-ready && isTimeout(err)
-	if ctx.Err() != nil {
-		return false
-	}
-	if err == nil {
-		observe(r.GetHeader().GetClusterId(), r.GetHeader().GetRevision())
-	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	// A long apply delays reads on all members, but not keep-alives, so the last healthy member stays in use.
-	if applying && !slices.ContainsFunc(p.mu.endpoints, func(o *Endpoint) bool { return o != e && o.isHealthy() }) {
-		return false
-	}
 	wasHealthy, wasForeign := e.isHealthy(), e.foreign
-	e.problem, e.foreign = p.problemLocked(e, r.GetHeader(), err)
-	if !e.isHealthy() && !e.foreign && e.problem != noClusterID {
-		p.suspectLocked(e)
-	}
+	e.problem, e.foreign, e.memberID = v.Problem, v.Foreign, cmp.Or(v.MemberID, e.memberID)
 	if e.isHealthy() == wasHealthy && e.foreign == wasForeign {
 		return false
 	}
@@ -186,37 +90,11 @@ func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed 
 	return true
 }
 
-// problemLocked interprets the response to a check.
-//
-// Cluster IDs are compared beside the survey, because etcd and members up to 0.7 report no lineage. The first configured
-// endpoint that responds defines the ID.
-func (p *Pool) problemLocked(e *Endpoint, header *pb.ResponseHeader, err error) (problem string, foreign bool) {
-	switch code := status.Code(err); {
-	case code == codes.OK:
-	case errors.Is(err, errForeign):
-		return otherLineage, true
-	case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.InvalidArgument:
-		// It requires authentication, and can serve those who have it.
-	case code == codes.DeadlineExceeded && e.dialErr != nil:
-		return e.dialErr.Error(), false
-	default:
-		return cmp.Or(status.Convert(err).Message(), code.String()), false
-	}
-	cluster := header.GetClusterId()
-	if cluster == 0 && e.discovered {
-		return noClusterID, false
-	}
-	if cluster == 0 {
-		return "", false
-	}
-	e.memberID = header.GetMemberId()
-	if p.mu.cluster == 0 && !e.discovered {
-		p.mu.cluster = cluster
-	}
-	if cluster != p.mu.cluster {
-		return fmt.Sprintf("belongs to another cluster, %x", cluster), true
-	}
-	return "", false
+// Suspect has an endpoint probed even if no call is pending there, since a new connection may reach a working member.
+func (p *Pool) Suspect(e *Endpoint) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.suspectLocked(e)
 }
 
 type needsHealthKey struct{}

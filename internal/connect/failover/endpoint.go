@@ -21,7 +21,6 @@ type Endpoint struct {
 	link      *link       // the gRPC connection that was last used; may be nil
 	staleHTTP bool        // its idle HTTP connections are older than the replacement of a link
 	memberID  uint64      // according to the proxy's check; 0 if it is unknown
-	dialErr   error       // the result of the latest attempt to connect
 }
 
 func newEndpoint(address string) *Endpoint {

@@ -203,7 +203,6 @@ func (s *socket) silence(now time.Time) time.Duration {
 func (p *Pool) WithDialer(dial func(context.Context, string) (net.Conn, error)) grpc.DialOption {
 	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 		conn, err := dial(ctx, address)
-		p.recordDial(address, err)
 		attribute, ok := credentials.ClientHandshakeInfoFromContext(ctx).Attributes.Value(linkKey{}).(linkAttribute)
 		if err != nil || !ok {
 			return conn, err

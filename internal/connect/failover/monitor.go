@@ -12,7 +12,7 @@ import (
 // headStart is how much longer than a working endpoint a suspected one may take, beside the round trips.
 const headStart = 20 * time.Millisecond
 
-// suspectLocked has an endpoint probed even if no call is pending there, since a new connection may reach a working member.
+// suspectLocked has an endpoint probed at once, even if no call is pending there.
 func (p *Pool) suspectLocked(e *Endpoint) {
 	e.suspected = true
 	wake.Up(e.wake)

@@ -48,7 +48,6 @@ type Pool struct {
 		endpoints []*Endpoint
 		position  knownPosition
 		own       ownCluster
-		cluster   uint64        // the ID that checks expect; 0 until one has found it
 		checked   wake.Notifier // notified when a check has another result than the one before
 		probed    wake.Notifier // notified when a probe ends
 		learners  learnerSeries

@@ -1,32 +1,13 @@
 package upstream
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/rules/pace"
 )
-
-// probe has the pool check all members, and reports whether any condition has changed.
-func (u *Upstream) probe(ctx context.Context) (changed bool) {
-	replaced := false
-	changed = u.pool.Check(ctx, failover.CheckOptions{
-		BeginRead: u.BeginRead,
-		Ready:     u.http.ready,
-		Replaced: func(former uint64) {
-			replaced = true
-			u.options.Logger.Warn("the endpoints belong to another cluster now", "former", fmt.Sprintf("%x", former))
-		},
-	})
-	if ctx.Err() == nil && !replaced {
-		u.logHealth()
-	}
-	return changed
-}
 
 // logHealth logs when members become available, and when none is left.
 func (u *Upstream) logHealth() {

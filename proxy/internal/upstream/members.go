@@ -50,6 +50,7 @@ func (u *Upstream) sync(ctx context.Context) (known bool) {
 	if !u.pool.SetAddresses(configured, found) {
 		return known
 	}
+	u.dialErrors.Clear()
 	u.resolver.UpdateState(u.resolverState())
 	u.conn.ResetConnectBackoff()
 	u.options.Logger.Info("the members' addresses changed", "endpoints", append(u.list(true), u.list(false)...))

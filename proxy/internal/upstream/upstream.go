@@ -1,6 +1,6 @@
 // Package upstream connects a proxy to the members of a cluster. It keeps one
 // connection to each member, and a failover.Pool distributes calls over the healthy ones. Once a
-// second it has the pool check whether each member can answer for the cluster. It updates the
+// second it checks whether each member can answer for the cluster. It updates the
 // addresses from the cluster's member list, and needs no running member to start.
 //
 //	UP1: a call that may have reached a member is not repeated on another one,
@@ -17,6 +17,8 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -79,6 +81,9 @@ type Upstream struct {
 	resolver *manual.Resolver
 	http     httpForwarder
 
+	cluster    atomic.Uint64 // the ID that checks expect; 0 until one has found it
+	dialErrors sync.Map      // by address: the result of the latest attempt to connect for gRPC
+
 	// Owned by Run.
 	logged *bool // whether a member was healthy according to the log; nil: not logged yet
 }
@@ -99,7 +104,11 @@ func New(o Options) (*Upstream, error) {
 
 	dialOptions := []grpc.DialOption{
 		grpc.WithResolvers(u.resolver),
-		u.pool.WithDialer(func(ctx context.Context, address string) (net.Conn, error) { return u.connect(ctx, address, "h2") }),
+		u.pool.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := u.connect(ctx, address, "h2")
+			u.dialErrors.Store(address, err)
+			return conn, err
+		}),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // connect does the TLS handshake
 		grpc.WithIdleTimeout(0),
 		grpc.WithDisableRetry(), // it would change members' error texts
