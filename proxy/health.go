@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"context"
-	"strconv"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -43,8 +42,6 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if position := h.up.Position(ctx); position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
-	if n := h.clients(); n.IsLarge() {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(heartbeatpb.ClientsHeader, strconv.FormatInt(int64(n), 10)))
-	}
+	_ = grpc.SetTrailer(ctx, heartbeatpb.ClientsTrailer(h.clients()))
 	return h.now(), nil
 }

@@ -2,7 +2,6 @@ package v3
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -53,9 +52,7 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(owncluster.Trailer, string(h.backend.View().Lineage.Append(nil))))
-	if n := h.fleet.clients(); n.IsLarge() {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(heartbeatpb.ClientsHeader, strconv.FormatInt(int64(n), 10)))
-	}
+	_ = grpc.SetTrailer(ctx, heartbeatpb.ClientsTrailer(h.fleet.clients()))
 	return &pb.HealthCheckResponse{Status: result}, nil
 }
 

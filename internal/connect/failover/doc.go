@@ -5,7 +5,7 @@
 //	    make that true for most writes.
 //	F2: a request is abandoned only after a probe has passed by a route that it can take instead.
 //	F3: a pool sends no probes while it is idle.
-//	F4: a pool with several endpoints sends its requests to one lineage, and leaves that only on evidence (survey.go).
+//	F4: a pool sends its requests to one lineage, and leaves that only after a survey (survey.go).
 //
 // # One state for each endpoint
 //

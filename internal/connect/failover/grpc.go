@@ -130,14 +130,14 @@ func (p *Pool) invoke(
 // deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
 func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 	next.conn = next.request.conn
-	for series := newSeries(); ; {
+	for series, attempts := newSeries(), 0; ; attempts++ {
 		mayMove, hasNext := p.prospects(ctx, &next)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
 		libraryRetries := !p.options.Proxy && len(p.Endpoints()) > 1
 		c := p.newCall(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries)), next, mayMove)
 		err := p.send(c)
 		e := c.endpoint
-		if errors.Is(err, errForeign) && p.rejectedAsForeign(ctx, c) {
+		if errors.Is(err, errForeign) && p.rejectedAsForeign(ctx, c, attempts) {
 			continue
 		}
 		if c.pin.endpoint != nil {

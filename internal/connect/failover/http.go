@@ -71,7 +71,7 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 			f.ending = httpEndingOf(err)
 		}
 		p.finish(c, err)
-		if errors.Is(err, errForeignHTTP) && p.rejectedAsForeign(ctx, c) {
+		if errors.Is(err, errForeignHTTP) && p.rejectedAsForeign(ctx, c, moves) {
 			continue
 		}
 		if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
@@ -146,11 +146,14 @@ type transport struct {
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	t.pool.mu.Lock()
-	stale, expected := t.endpoint.staleHTTP, t.pool.mu.own.lineage.ID
+	stale, outsider, expected := t.endpoint.staleHTTP, t.endpoint.outsider, t.pool.mu.own.lineage.ID
 	t.endpoint.staleHTTP = false
 	t.pool.mu.Unlock()
 	if stale {
 		t.inner.CloseIdleConnections()
+	}
+	if outsider {
+		return nil, errForeignHTTP
 	}
 
 	var remote net.Addr

@@ -143,8 +143,11 @@ func (l *link) closeLocked() {
 	l.conn.Shutdown()
 }
 
-// openSpare returns a new link to the same address, or nil if l is not ready. The caller must call settle on it.
+// openSpare returns a new link to the same address, or nil if l is nil or not ready. The caller must call settle on it.
 func (l *link) openSpare() *link {
+	if l == nil {
+		return nil
+	}
 	l.route.links.mu.Lock()
 	defer l.route.links.mu.Unlock()
 	if l.unusable != nil {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -25,7 +26,10 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -45,7 +49,8 @@ type member struct {
 	refusal atomic.Pointer[fault.Fault] // the result of all calls but probes
 	id      atomic.Value                // the ID and position of the last call
 
-	clients atomic.Int64 // the size of the fleet that probes report
+	lineage atomic.Pointer[lineage.Lineage] // nil for etcd and version 0.7
+	clients atomic.Int64                    // the size of the fleet that probes report
 
 	losses atomic.Int64 // the number of further calls, other than probes, that get no response
 
@@ -57,10 +62,16 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(s)
 	var response any = &emptypb.Empty{}
 	delay, isProbe := time.Duration(m.distance.Load()), method == healthpb.Health_Check_FullMethodName
+	if l := m.lineage.Load(); l != nil {
+		s.SetTrailer(metadata.Pairs(owncluster.Trailer, string(l.Append(nil))))
+		if expected := metadata.ValueFromIncomingContext(s.Context(), owncluster.Header); owncluster.Check(strings.Join(expected, ""), l.ID) != nil {
+			return errForeign
+		}
+	}
 	if isProbe {
 		m.probes.Add(1)
 		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load(), Offset: m.offset.Load()}.String()))
-		s.SetTrailer(metadata.Pairs(heartbeatpb.ClientsHeader, fmt.Sprint(m.clients.Load())))
+		s.SetTrailer(heartbeatpb.ClientsTrailer(pace.Clients(m.clients.Load())))
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {
 			response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
@@ -101,7 +112,8 @@ type cluster struct {
 	members []*member
 
 	turns, dials atomic.Int64
-	shuffled     atomic.Bool // a balancer has other clients too, so its choices look random
+	retired      atomic.Int64 // the number of first members that a balancer no longer uses
+	shuffled     atomic.Bool  // a balancer has other clients too, so its choices look random
 }
 
 func (c *cluster) nextMember() int {
@@ -109,7 +121,8 @@ func (c *cluster) nextMember() int {
 	if c.shuffled.Load() {
 		return rand.New(rand.NewPCG(uint64(turn), 0)).IntN(len(c.members))
 	}
-	return turn % len(c.members)
+	first := int(c.retired.Load())
+	return first + turn%(len(c.members)-first)
 }
 
 // simulate runs a test with a simulated clock. Its first call goes to the first member.

@@ -3,7 +3,6 @@ package failover
 import (
 	"context"
 	"errors"
-	"strconv"
 	"sync"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
-	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -197,20 +195,18 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 
 // checkHealth succeeds if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
 // member passes too.
-func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (position requestid.Position, _ error) {
+func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (requestid.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, rpc.Urgent, "true")
 	var trailer metadata.MD
 	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
-	if !p.accepts(ctx, lineageOf(trailer).ID) {
-		return position, errForeign
-	}
-	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {
-		position = requestid.ParsePosition(texts[0])
+	reply, position := replyOf(trailer)
+	if !p.accepts(ctx, reply) {
+		return requestid.Position{}, errForeign
 	}
 	if err == nil {
-		p.budget.Observe(clientsOf(trailer))
+		p.budget.Observe(heartbeatpb.ClientsOf(trailer))
 	}
 	switch {
 	case status.Code(err) == codes.Unimplemented:
@@ -219,13 +215,4 @@ func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (
 		return position, ErrUnavailable
 	}
 	return position, err
-}
-
-// clientsOf returns the size of the fleet in the trailer of a health check. Servers omit that of a small one.
-func clientsOf(trailer metadata.MD) pace.Clients {
-	var n int64
-	if texts := trailer[heartbeatpb.ClientsHeader]; len(texts) > 0 {
-		n, _ = strconv.ParseInt(texts[0], 10, 64)
-	}
-	return pace.Clients(n)
 }

@@ -61,6 +61,10 @@ func (s *stream) attempt(next plan) error {
 	inner, err := s.open(c.ctx, finish)
 	if err != nil {
 		finish(err)
+		if errors.Is(err, errForeign) { // see Endpoint.outsider
+			s.pool.rejectedAsForeign(s.caller, c, len(next.tried))
+			return ErrUnavailable
+		}
 		return causeOf(c.ctx, err)
 	}
 	s.ClientStream, s.call = inner, c
@@ -89,8 +93,10 @@ func (s *stream) RecvMsg(m any) error {
 			return err
 		}
 		if errors.Is(err, errForeign) {
-			s.pool.rejectedAsForeign(s.caller, s.call)
 			err = ErrUnavailable
+			if s.pool.rejectedAsForeign(s.caller, s.call, len(s.call.tried)) && s.request != nil {
+				err = ErrAbandoned // it restarts even without another endpoint
+			}
 		}
 		if isFault(err, fault.NoLeader) && s.leaveLeaderless() {
 			return ErrUnavailable

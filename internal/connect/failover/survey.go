@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,25 +15,31 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// A pool with several endpoints uses one lineage (F4). A survey asks all endpoints for theirs, and lineage.Choose decides.
-// Each request then names that lineage, and a member of another one rejects it. So there is no time between the start of a
-// foreign server and its detection in which it could execute a write.
+// A pool uses one lineage (F4). Each request names it, and a member of another one rejects the request. So there is no time
+// between the start of a foreign server and its detection in which it could execute a write.
 //
-// A survey runs before the first request, and whenever a member reports another lineage or rejects a request, since the
-// cluster may have been restored. A pool with one endpoint has nothing to compare, and uses whatever responds there.
+// A survey determines the lineage. It runs whenever a member reports another one or rejects a request, since the cluster may
+// have been restored. With several endpoints, it asks each of them, lineage.Choose decides, and the first request waits for
+// that. With one endpoint, the pool begins with the first lineage that it sees, and a survey searches for it on new connections.
+//
+// Members of version 0.7 neither report a lineage nor reject requests. Their positions reveal a part of their history ID,
+// so the pool can find that one is an outsider, and then rejects the requests for it by itself.
 
 var errForeign = statusOf(owncluster.Foreign)
 
 // ownCluster is the result of the surveys.
 type ownCluster struct {
-	lineage  lineage.Lineage
-	expected metadata.MD // what a request sends; nil without a lineage
-	conflict error       // the endpoints disagree, and the pool has no lineage
+	lineage   lineage.Lineage
+	expected  metadata.MD // what a request sends; nil without a lineage
+	conflict  error       // the endpoints disagree, and the pool has no lineage
+	outsiders []uint64    // the fingerprints of foreign members that report no lineage
 
 	surveyed time.Time     // when the last survey ended
 	running  chan struct{} // closed when the current survey ends; nil if there is none
@@ -40,10 +47,23 @@ type ownCluster struct {
 
 func (o *ownCluster) differs(id lineage.ID) bool { return o.lineage.ID.Differs(id) }
 
+func (o *ownCluster) adopt(l lineage.Lineage) {
+	o.lineage, o.expected = l, nil
+	if !l.ID.IsZero() {
+		o.expected = metadata.Pairs(owncluster.Header, l.ID.String())
+	}
+}
+
+// commandTime is the age up to which a pool with one endpoint sends no request only to learn the lineage.
+const commandTime = time.Second
+
 // awaitCluster precedes a request. It returns an error for a write while the endpoints disagree. Reads continue, because
 // the commands that diagnose the disagreement need them. conn is nil for HTTP.
 func (p *Pool) awaitCluster(ctx context.Context, conn *grpc.ClientConn, write bool) error {
 	p.mu.Lock()
+	if own := &p.mu.own; len(p.mu.endpoints) == 1 && own.expected == nil && own.surveyed.IsZero() && time.Since(p.created) > commandTime {
+		p.startSurveyLocked() // a client whose requests are all quick reads or HTTP requests sends no probes
+	}
 	isSettled := len(p.mu.endpoints) < 2 || (!p.mu.own.surveyed.IsZero() && p.mu.own.conflict == nil)
 	isSide := conn != nil && grpc.ClientConnInterface(conn) != p.mu.conn
 	p.mu.Unlock()
@@ -60,41 +80,65 @@ func (p *Pool) awaitCluster(ctx context.Context, conn *grpc.ClientConn, write bo
 // distinguish from reads.
 func (p *Pool) AdmitWrite(ctx context.Context) error { return p.awaitCluster(ctx, nil, true) }
 
-// accepts reports whether the pool may use a member that has reported a lineage.
-func (p *Pool) accepts(ctx context.Context, id lineage.ID) bool {
+// accepts reports whether the pool may use a member that has responded to a health check.
+func (p *Pool) accepts(ctx context.Context, r reply) bool {
 	p.mu.Lock()
+	if len(p.mu.endpoints) == 1 && p.mu.own.expected == nil {
+		p.mu.own.adopt(r.Lineage)
+	}
 	own := p.mu.own
 	p.mu.Unlock()
-	if !id.IsZero() && id != own.lineage.ID {
+	if r.isOtherThan(own.lineage.ID) {
 		own = p.survey(ctx)
 	}
-	return !own.differs(id)
+	return !own.differs(r.ID) && !slices.Contains(own.outsiders, r.fingerprint)
 }
 
-// rejectedAsForeign handles the rejection of a call by a member of another lineage. It reports whether the pool has changed
-// its lineage since the call was sent, so that the same endpoint may accept it now.
-func (p *Pool) rejectedAsForeign(ctx context.Context, c *call) (changed bool) {
+// rejectedAsForeign handles the rejection of a call by a member of another lineage, after a number of earlier attempts. It
+// reports whether the same endpoint may accept the next one: the pool may have changed its lineage since the call was sent,
+// and an only endpoint may lead to other members.
+func (p *Pool) rejectedAsForeign(ctx context.Context, c *call, attempts int) (again bool) {
 	own := p.survey(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	changed = own.lineage.ID != c.expected
-	if !changed && c.endpoint != nil {
+	again = own.lineage.ID != c.expected || (len(p.mu.endpoints) == 1 && attempts < movesMin)
+	if !again && c.endpoint != nil {
 		c.endpoint.failed = true
 	}
-	return changed
+	return again
+}
+
+// startSurveyLocked starts a survey, unless one is running or recent.
+func (p *Pool) startSurveyLocked() {
+	own, conn, endpoints := &p.mu.own, p.mu.conn, p.mu.endpoints
+	if own.running != nil || conn == nil || time.Since(own.surveyed) < probeInterval+p.timingLocked().reuse {
+		return
+	}
+	own.running = make(chan struct{})
+	former := own.lineage
+	p.running.Go(func() {
+		var result ownCluster
+		if len(endpoints) == 1 {
+			result = p.search(conn, endpoints[0], former)
+		} else {
+			result = p.conclude(endpoints, p.collect(conn, endpoints))
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		close(own.running)
+		*own = result
+		if len(endpoints) != 1 || !former.ID.IsZero() || result.expected == nil { // merely learning a lineage delays no search
+			own.surveyed = time.Now()
+		}
+	})
 }
 
 // survey returns the result of a survey that is running or recent, or else of a new one.
 func (p *Pool) survey(ctx context.Context) ownCluster {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	own, conn, endpoints := &p.mu.own, p.mu.conn, p.mu.endpoints
-	hasChoice := len(endpoints) > 1 || own.expected != nil
-	if own.running == nil && conn != nil && hasChoice && time.Since(own.surveyed) >= probeInterval+p.timingLocked().reuse {
-		own.running = make(chan struct{})
-		p.running.Go(func() { p.conclude(endpoints, p.collect(conn, endpoints)) })
-	}
-	if running := own.running; running != nil {
+	p.startSurveyLocked()
+	if running := p.mu.own.running; running != nil {
 		p.mu.Unlock()
 		select {
 		case <-running:
@@ -103,44 +147,121 @@ func (p *Pool) survey(ctx context.Context) ownCluster {
 		}
 		p.mu.Lock()
 	}
-	return *own
+	return p.mu.own
 }
 
-// A reply is the response of one endpoint to a survey.
+// A reply is what the response to a health check says about the member's cluster.
 type reply struct {
-	lineage.Lineage      // zero if it has reported none in time
-	superseded      bool // its cluster asks clients not to use it
+	lineage.Lineage        // zero if it has reported none
+	fingerprint     uint64 // 0 if it has reported neither a lineage nor a position
+	superseded      bool   // its cluster asks clients not to use it
+	unsupported     bool   // it cannot report anything, like etcd
 }
 
-// collect returns the reply of each endpoint.
+// fingerprintOf returns the part of a history ID that version 0.7 reveals. The history in its positions is the first eight
+// bytes, which are inverted while authentication is enabled.
+func fingerprintOf(id lineage.ID) uint64 { return uninverted(binary.BigEndian.Uint64(id[:])) }
+
+func uninverted(history uint64) uint64 { return min(history, ^history) }
+
+func replyOf(trailer metadata.MD) (r reply, position requestid.Position) {
+	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {
+		position = requestid.ParsePosition(texts[0])
+	}
+	values := trailer[owncluster.Trailer]
+	if len(values) == 0 {
+		return reply{fingerprint: uninverted(position.History), unsupported: position.History == 0}, position
+	}
+	r.Lineage, _ = lineage.Parse([]byte(values[0])) // a damaged one is unknown
+	r.fingerprint = fingerprintOf(r.ID)
+	return r, position
+}
+
+// isOtherThan reports whether a reply shows a lineage other than id. A fingerprint alone cannot become a pool's first lineage.
+func (r reply) isOtherThan(id lineage.ID) bool {
+	return r.fingerprint != 0 && r.fingerprint != fingerprintOf(id) && !(r.ID.IsZero() && id.IsZero())
+}
+
+// ask returns the reply of one member. Unlike a probe, it requires no leader: a cluster must not lose its votes during an election.
+func (p *Pool) ask(ctx context.Context, conn grpc.ClientConnInterface, to pin) (_ reply, responded bool) {
+	var trailer metadata.MD
+	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, pinKey{}, to), rpc.Urgent, "true")
+	response, err := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest), grpc.Trailer(&trailer))
+	if err != nil && status.Code(err) != codes.Unimplemented {
+		return reply{}, false
+	}
+	p.budget.Observe(heartbeatpb.ClientsOf(trailer))
+	r, _ := replyOf(trailer)
+	r.superseded = response.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING
+	return r, true
+}
+
+// searchConnections is the number of new connections on which a pool with one endpoint searches for its lineage. If a balancer
+// chooses at random among three members, all of them reach the same one with a probability of 1 in 6,561.
+const searchConnections = 8
+
+// search surveys an only endpoint. It keeps the lineage own, or moves to a descendant, if any connection reaches that, and
+// continues on that connection. Otherwise the cluster has been replaced, as far as a client can tell, and the last reply counts.
+func (p *Pool) search(conn grpc.ClientConnInterface, e *Endpoint, own lineage.Lineage) (result ownCluster) {
+	result.adopt(own)
+	var spare *link // nil for the current connection
+	for n := 0; ; n++ {
+		p.mu.Lock()
+		ctx, cancel := context.WithTimeout(p.ctx, 2*e.probeLimit())
+		p.mu.Unlock()
+		r, responded := p.ask(ctx, conn, pin{e, spare})
+		cancel()
+		isOwn := r.fingerprint == fingerprintOf(own.ID)
+		counts := responded && !(isOwn && r.superseded) // a superseded cluster releases its clients
+		isFinal := (counts && isOwn) || own.ID.IsZero() || r.Compare(own) == lineage.Descendant || n == searchConnections
+		if counts && isOwn {
+			result.adopt(own) // a member of version 0.7 reports only the fingerprint
+		} else if counts {
+			result.adopt(r.Lineage)
+		}
+		if spare != nil {
+			spare.settle(isFinal && counts)
+		}
+		if isFinal || !p.budget.Wait(p.ctx, probeInterval) {
+			return result
+		}
+		p.mu.Lock()
+		current := e.link
+		p.mu.Unlock()
+		if spare = current.openSpare(); spare == nil {
+			result.adopt(own) // the search is incomplete
+			return result
+		}
+	}
+}
+
+// collect returns the reply of each endpoint, which is zero if it has not responded in time.
 func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []reply {
-	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(p.ctx, rpc.Urgent, "true"), probeTimeout)
+	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
 	defer cancel()
 	var (
 		checks   sync.WaitGroup
 		mu       sync.Mutex
 		reported = make([]reply, len(endpoints))
-		counts   = map[lineage.ID]int{}
+		counts   = map[uint64]int{}
 	)
 	for i, e := range endpoints {
 		checks.Go(func() {
-			// Unlike a probe, this requires no leader: a cluster must not lose its votes during an election.
-			var trailer metadata.MD
-			r, err := healthpb.NewHealthClient(conn).Check(Pin(ctx, e), new(healthpb.HealthCheckRequest), grpc.Trailer(&trailer))
-			if err != nil && status.Code(err) != codes.Unimplemented {
+			r, responded := p.ask(ctx, conn, pin{endpoint: e})
+			if !responded {
 				return
 			}
-			p.budget.Observe(clientsOf(trailer))
 			mu.Lock()
 			defer mu.Unlock()
-			reported[i] = reply{lineageOf(trailer), r.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING}
-			if !reported[i].superseded {
-				counts[reported[i].ID]++
+			if reported[i] = r; !r.superseded {
+				counts[r.fingerprint]++
 			}
-			isUnsupported := len(trailer[owncluster.Trailer]) == 0
-			if isUnsupported || 2*counts[reported[i].ID] > len(endpoints) {
+			switch {
+			case r.unsupported || 2*counts[r.fingerprint] > len(endpoints):
 				cancel()
-			} else {
+			case r.ID.IsZero(): // a proxy or version 0.7, so the others probably have no lineage to report either
+				time.AfterFunc(probeDelay, cancel)
+			default:
 				time.AfterFunc(overdueBase, cancel) // the others may be frozen
 			}
 		})
@@ -149,8 +270,8 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []r
 	return reported
 }
 
-// conclude ends a survey.
-func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) {
+// conclude returns the result of a survey of several endpoints, and marks the outsiders among them.
+func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) (own ownCluster) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var votes []lineage.Vote
@@ -165,22 +286,39 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) {
 			names = append(names, fmt.Sprintf("%s has the history ID %s", e.Address, l.ID))
 		}
 	}
-	close(p.mu.own.running)
-	own := ownCluster{lineage: lineage.Choose(p.mu.own.lineage, votes, configured), surveyed: time.Now()}
-	if id := own.lineage.ID; !id.IsZero() {
-		own.expected = metadata.Pairs(owncluster.Header, id.String())
-	} else if slices.ContainsFunc(votes, func(v lineage.Vote) bool { return !v.Superseded }) {
+	own.adopt(lineage.Choose(p.mu.own.lineage, votes, configured))
+	if own.expected == nil && slices.ContainsFunc(votes, func(v lineage.Vote) bool { return !v.Superseded }) {
 		slices.Sort(names)
 		own.conflict = status.Errorf(codes.FailedPrecondition, "kvorum: the endpoints belong to different clusters, and none "+
 			"has a majority: %s; list only the members of one cluster", strings.Join(names, ", "))
 	}
-	p.mu.own = own
+	own.outsiders = outsidersOf(own.lineage.ID, reported, p.mu.own.outsiders)
+	for i, e := range endpoints {
+		if r := reported[i]; r.fingerprint != 0 || r.unsupported { // otherwise the last reply stands
+			e.outsider = slices.Contains(own.outsiders, r.fingerprint)
+			e.failed = e.failed || e.outsider
+		}
+	}
+	return own
 }
 
-// lineageOf returns the lineage in the trailer of a health check, or zero.
-func lineageOf(trailer metadata.MD) (l lineage.Lineage) {
-	if values := trailer[owncluster.Trailer]; len(values) > 0 {
-		l, _ = lineage.Parse([]byte(values[0])) // a damaged one is unknown
+// outsidersOf returns the fingerprints of the foreign members that report no lineage. known is the result of the last survey.
+//
+// Such a member does not tell whether it descends from own, as after a restore with version 0.7. So it becomes an outsider only
+// while more endpoints report own. It remains one when those are silent, unless most endpoints join it.
+func outsidersOf(own lineage.ID, reported []reply, known []uint64) []uint64 {
+	support := map[uint64]int{}
+	for _, r := range reported {
+		if !r.superseded {
+			support[r.fingerprint]++
+		}
 	}
-	return l
+	found := slices.Clone(known)
+	for _, r := range reported {
+		isOutvoted := support[r.fingerprint] < support[fingerprintOf(own)]
+		if r.ID.IsZero() && r.isOtherThan(own) && isOutvoted && !slices.Contains(found, r.fingerprint) {
+			found = append(found, r.fingerprint)
+		}
+	}
+	return slices.DeleteFunc(found, func(f uint64) bool { return f == fingerprintOf(own) || 2*support[f] > len(reported) })
 }

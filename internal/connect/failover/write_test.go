@@ -15,11 +15,12 @@ import (
 	"github.com/kvorum/kvorum/fault"
 )
 
-// reportHistory makes all members support request IDs, and lets the pool learn that.
+// reportHistory makes all members support request IDs, and lets the pool survey them and learn that.
 func (c *cluster) reportHistory() {
 	for _, m := range c.members {
 		m.history.Store(1)
 	}
+	_ = c.pool.AdmitWrite(c.t.Context()) // they agree
 	c.pool.Position(c.t.Context())
 	synctest.Wait()
 }

@@ -10,9 +10,6 @@ const (
 	// also receive progress notifications that it has not requested.
 	Header = "kvorum-heartbeat"
 
-	// ClientsHeader is the trailer of a health check that contains the number of the server's clients.
-	ClientsHeader = "kvorum-clients"
-
 	// RequestBytesMax limits the size of a Request. It allows for about a thousand instances of services.
 	RequestBytesMax = 256 << 10
 )
