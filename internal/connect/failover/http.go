@@ -152,7 +152,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if stale {
 		t.inner.CloseIdleConnections()
 	}
-	if outsider {
+	if outsider != 0 {
 		return nil, errForeignHTTP
 	}
 

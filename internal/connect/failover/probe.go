@@ -194,7 +194,7 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 }
 
 // checkHealth succeeds if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
-// member passes too.
+// member passes too. The context must be pinned to an endpoint.
 func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (requestid.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -202,7 +202,7 @@ func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (
 	var trailer metadata.MD
 	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
 	reply, position := replyOf(trailer)
-	if !p.accepts(ctx, reply) {
+	if !p.accepts(ctx, ctx.Value(pinKey{}).(pin).endpoint, reply) {
 		return requestid.Position{}, errForeign
 	}
 	if err == nil {

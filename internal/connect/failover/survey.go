@@ -36,10 +36,9 @@ var errForeign = statusOf(owncluster.Foreign)
 
 // ownCluster is the result of the surveys.
 type ownCluster struct {
-	lineage   lineage.Lineage
-	expected  metadata.MD // what a request sends; nil without a lineage
-	conflict  error       // the endpoints disagree, and the pool has no lineage
-	outsiders []uint64    // the fingerprints of foreign members that report no lineage
+	lineage  lineage.Lineage
+	expected metadata.MD // what a request sends; nil without a lineage
+	conflict error       // the endpoints disagree, and the pool has no lineage
 
 	surveyed time.Time     // when the last survey ended
 	running  chan struct{} // closed when the current survey ends; nil if there is none
@@ -81,7 +80,7 @@ func (p *Pool) awaitCluster(ctx context.Context, conn *grpc.ClientConn, write bo
 func (p *Pool) AdmitWrite(ctx context.Context) error { return p.awaitCluster(ctx, nil, true) }
 
 // accepts reports whether the pool may use a member that has responded to a health check.
-func (p *Pool) accepts(ctx context.Context, r reply) bool {
+func (p *Pool) accepts(ctx context.Context, e *Endpoint, r reply) bool {
 	p.mu.Lock()
 	if len(p.mu.endpoints) == 1 && p.mu.own.expected == nil {
 		p.mu.own.adopt(r.Lineage)
@@ -91,7 +90,17 @@ func (p *Pool) accepts(ctx context.Context, r reply) bool {
 	if r.isOtherThan(own.lineage.ID) {
 		own = p.survey(ctx)
 	}
-	return !own.differs(r.ID) && !slices.Contains(own.outsiders, r.fingerprint)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.mu.endpoints) == 1 {
+		return !r.isOtherThan(own.lineage.ID)
+	}
+	if r.fingerprint != 0 { // a survey ends once a majority agrees, so it may lack this reply
+		e.reply = r
+		p.markOutsidersLocked()
+	}
+	return !own.differs(r.ID) && e.outsider == 0
 }
 
 // rejectedAsForeign handles the rejection of a call by a member of another lineage, after a number of earlier attempts. It
@@ -127,6 +136,7 @@ func (p *Pool) startSurveyLocked() {
 		defer p.mu.Unlock()
 		close(own.running)
 		*own = result
+		p.markOutsidersLocked()
 		if len(endpoints) != 1 || !former.ID.IsZero() || result.expected == nil { // merely learning a lineage delays no search
 			own.surveyed = time.Now()
 		}
@@ -270,7 +280,7 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []r
 	return reported
 }
 
-// conclude returns the result of a survey of several endpoints, and marks the outsiders among them.
+// conclude returns the result of a survey of several endpoints.
 func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) (own ownCluster) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -278,6 +288,7 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) (own ownCluster
 	var names []string
 	configured := 0
 	for i, e := range endpoints {
+		e.reply = reported[i]
 		if !e.discovered {
 			configured++
 		}
@@ -292,33 +303,28 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) (own ownCluster
 		own.conflict = status.Errorf(codes.FailedPrecondition, "kvorum: the endpoints belong to different clusters, and none "+
 			"has a majority: %s; list only the members of one cluster", strings.Join(names, ", "))
 	}
-	own.outsiders = outsidersOf(own.lineage.ID, reported, p.mu.own.outsiders)
-	for i, e := range endpoints {
-		if r := reported[i]; r.fingerprint != 0 || r.unsupported { // otherwise the last reply stands
-			e.outsider = slices.Contains(own.outsiders, r.fingerprint)
-			e.failed = e.failed || e.outsider
-		}
-	}
 	return own
 }
 
-// outsidersOf returns the fingerprints of the foreign members that report no lineage. known is the result of the last survey.
+// markOutsidersLocked finds the foreign members that report no lineage.
 //
-// Such a member does not tell whether it descends from own, as after a restore with version 0.7. So it becomes an outsider only
-// while more endpoints report own. It remains one when those are silent, unless most endpoints join it.
-func outsidersOf(own lineage.ID, reported []reply, known []uint64) []uint64 {
-	support := map[uint64]int{}
-	for _, r := range reported {
-		if !r.superseded {
-			support[r.fingerprint]++
+// Such a member does not tell whether it descends from the pool's lineage, as after a restore with version 0.7. So it becomes an
+// outsider only while more endpoints report that lineage. It remains one when those are silent, unless most endpoints join it.
+func (p *Pool) markOutsidersLocked() {
+	own, support := p.mu.own.lineage.ID, map[uint64]int{}
+	for _, e := range p.mu.endpoints {
+		if !e.reply.superseded {
+			support[e.reply.fingerprint]++
 		}
 	}
-	found := slices.Clone(known)
-	for _, r := range reported {
-		isOutvoted := support[r.fingerprint] < support[fingerprintOf(own)]
-		if r.ID.IsZero() && r.isOtherThan(own) && isOutvoted && !slices.Contains(found, r.fingerprint) {
-			found = append(found, r.fingerprint)
+	for _, e := range p.mu.endpoints {
+		r := e.reply
+		isOutvoted := support[r.fingerprint] < support[fingerprintOf(own)] || e.outsider == r.fingerprint
+		switch {
+		case r.ID.IsZero() && r.isOtherThan(own) && isOutvoted && 2*support[r.fingerprint] <= len(p.mu.endpoints):
+			e.outsider, e.failed = r.fingerprint, true
+		case r.fingerprint != 0, r.unsupported, len(p.mu.endpoints) == 1: // if it is silent, the last result stands
+			e.outsider = 0
 		}
 	}
-	return slices.DeleteFunc(found, func(f uint64) bool { return f == fingerprintOf(own) || 2*support[f] > len(reported) })
 }
