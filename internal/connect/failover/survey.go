@@ -263,7 +263,8 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []r
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if reported[i] = r; !r.superseded {
+			reported[i] = r
+			if !r.superseded {
 				counts[r.fingerprint]++
 			}
 			switch {
