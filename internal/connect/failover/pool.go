@@ -54,6 +54,10 @@ type Pool struct {
 		period    time.Duration // see situation
 		turn      int           // index at which the endpoint search for a gRPC call begins
 		current   int           // index at which the endpoint search for an HTTP request begins
+
+		// The caller of a renewal opens its copy, so the pool counts those since the last response. Otherwise a renewal that is
+		// only slow would never get more time.
+		renewalsResent int
 	}
 }
 

@@ -59,8 +59,8 @@ func (p *Pool) limitLocked(c *call) (time.Duration, bool) {
 		return 0, false
 	}
 	limit, exists := e.callLimit(c.awaits, t, time.Now())
-	if exists && c.request == nil && (e.failed || p.stateLocked(e) == silent) {
-		return 0, false // this copy would replace the original (F2)
+	if exists && c.request == nil && (e.failed || p.stateLocked(e) == silent || len(c.tried) >= movesMin) {
+		return 0, false // the copy would replace the original, and fare no better (F2) or not be sent at all
 	}
 	if c.awaits == aCommit {
 		limit += t.slackOf(c)
@@ -104,6 +104,9 @@ func (p *Pool) resend(c *call, since time.Time) {
 	defer p.mu.Unlock()
 	if c.request == nil && c.waiting.Equal(since) {
 		c.abandon(ErrAbandoned)
+		if c.awaits == aRead {
+			p.mu.renewalsResent = c.resent + 1
+		}
 	}
 	c.copies.blocked = isLast || c.ctx.Err() != nil
 	c.resent++

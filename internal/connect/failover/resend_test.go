@@ -4,6 +4,9 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/types/known/emptypb"
+
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
@@ -43,6 +46,25 @@ func TestRead_ContinuesBesideItsCopiesWhileChecksAreRefused(t *testing.T) {
 			t.Errorf("%d requests long after a refusal", n)
 		}
 	})
+}
+
+func TestSlowStreams_FinishAlthoughTheirCopiesReplaceThem(t *testing.T) {
+	for method, takes := range map[string]time.Duration{
+		pb.Lease_LeaseKeepAlive_FullMethodName: 400 * time.Millisecond,
+		pb.KV_RangeStream_FullMethodName:       3 * time.Second,
+	} {
+		simulate(t, 1, func(t *testing.T, c *cluster) {
+			c.holdElection()
+			c.members[0].work.Store(int64(takes))
+			err := c.request(method).RecvMsg(new(emptypb.Empty))
+			for i := 0; i < 2 && Moved(err) && rules[method] == renews; i++ { // its caller opens it again
+				err = c.request(method).RecvMsg(new(emptypb.Empty))
+			}
+			if err != nil {
+				t.Errorf("%s: %v", method, err)
+			}
+		})
+	}
 }
 
 func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {

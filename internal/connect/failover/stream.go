@@ -57,6 +57,11 @@ func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restar
 func (s *stream) attempt(next plan) error {
 	c := s.pool.newCall(s.caller, next, s.rule != stays)
 	c.resent = len(next.tried)
+	if s.rule == renews {
+		s.pool.mu.Lock()
+		c.resent = s.pool.mu.renewalsResent
+		s.pool.mu.Unlock()
+	}
 	finish := func(error) { s.pool.finish(c, context.Canceled) } // the deadline of a stream says nothing about its endpoint
 	inner, err := s.open(c.ctx, finish)
 	if err != nil {
@@ -118,6 +123,9 @@ func (s *stream) RecvMsg(m any) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.waiting, c.needsNoLeader = time.Time{}, s.rule == restartsList
+	if c.awaits == aRead {
+		p.mu.renewalsResent = 0
+	}
 	if c.endpoint != nil {
 		c.endpoint.heard = time.Now()
 		p.mu.learners = learnerSeries{}
