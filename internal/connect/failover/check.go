@@ -1,48 +1,15 @@
 package failover
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"github.com/kvorum/kvorum/rpc"
 )
 
-// A check is a linearizable read. Unlike a probe, it needs a quorum and a working disk, and identifies the member and its
-// cluster. A proxy needs that to report its own health, and to use addresses from the member list. Commands trust their
-// endpoints, and make no checks.
-
-const checkTimeout = 1500 * time.Millisecond
-
-// condition is the result of the latest check.
-type condition int
-
-const (
-	healthy condition = iota // also that of an endpoint that is never checked
-	unchecked
-	unhealthy
-	foreign      // it has another cluster ID
-	otherLineage // see survey.go
-)
-
-// checkRecord is what checks have found at an endpoint.
-type checkRecord struct {
-	condition  condition
-	discovered bool   // its address was not configured, so it is excluded unless it is healthy
-	memberID   uint64 // 0 if it is unknown
-	reason     string // why it is not healthy
-	dialErr    error  // the result of the latest attempt to connect
-}
+// A proxy checks its endpoints all the time, because it has to report its own health, and uses addresses from the member
+// list. This file passes the results to the pool. Commands make no such checks, so all their endpoints count as healthy.
 
 // Member describes an endpoint according to its latest check.
 type Member struct {
@@ -60,14 +27,12 @@ func (p *Pool) Members() (all []Member) {
 	defer p.mu.Unlock()
 	for _, e := range p.mu.endpoints {
 		all = append(all, Member{
-			Endpoint: e, ID: e.checked.memberID, Configured: !e.checked.discovered,
-			Healthy: e.healthyLocked(), Usable: e.stateLocked() != excluded, Reason: e.checked.reason,
+			Endpoint: e, ID: e.memberID, Configured: !e.discovered,
+			Healthy: e.isHealthy(), Usable: p.stateLocked(e) != excluded, Reason: e.problem,
 		})
 	}
 	return all
 }
-
-func (e *Endpoint) healthyLocked() bool { return e.checked.condition == healthy }
 
 // SetAddresses replaces the endpoints, and reports whether they have changed. New ones are not healthy until a check.
 func (p *Pool) SetAddresses(configured, discovered []string) (changed bool) {
@@ -82,9 +47,9 @@ func (p *Pool) SetAddresses(configured, discovered []string) (changed bool) {
 		e := find(former, address)
 		if e == nil {
 			e = newEndpoint(address)
-			e.checked = checkRecord{condition: unchecked, reason: "not checked yet"}
+			e.problem = "not checked yet"
 		}
-		e.checked.discovered = i >= len(configured)
+		e.discovered = i >= len(configured)
 		p.mu.endpoints = append(p.mu.endpoints, e)
 	}
 	for _, e := range former {
@@ -102,133 +67,34 @@ func find(endpoints []*Endpoint, address string) *Endpoint {
 	return nil
 }
 
-func (p *Pool) recordDial(address string, err error) {
+// A Verdict is the result of a check.
+type Verdict struct {
+	Problem  string // empty if the endpoint is healthy
+	Foreign  bool   // the problem is that it belongs to another cluster
+	MemberID uint64 // 0 if it is unknown
+}
+
+// Record records the result of a check, and reports whether the endpoint has become healthy, unhealthy or foreign.
+func (p *Pool) Record(e *Endpoint, v Verdict) (changed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e := find(p.mu.endpoints, address); e != nil {
-		e.checked.dialErr = err
-	}
-}
-
-// CheckOptions configures Pool.Check. All fields are required.
-type CheckOptions struct {
-	// BeginRead is called before each read. The function that it returns receives the header of the response.
-	BeginRead func() func(cluster uint64, revision int64)
-
-	// Ready reports whether an endpoint passes its readiness probe.
-	Ready func(context.Context, *Endpoint) bool
-
-	// Replaced is called if no endpoint is healthy and a configured one belongs to another cluster now. The next check
-	// adopts that cluster.
-	Replaced func(former uint64)
-}
-
-// Check checks all endpoints, and reports whether the condition of any has changed.
-func (p *Pool) Check(ctx context.Context, o CheckOptions) bool {
-	_ = p.awaitCluster(ctx, nil, false) // only writes fail
-	var changed atomic.Bool
-	var checks sync.WaitGroup
-	for _, e := range p.Endpoints() {
-		checks.Go(func() {
-			if p.check(ctx, e, o) {
-				changed.Store(true)
-			}
-		})
-	}
-	checks.Wait()
-	if former := p.forgetReplacedCluster(); former != 0 {
-		o.Replaced(former)
-	}
-	return changed.Load()
-}
-
-func (p *Pool) forgetReplacedCluster() (former uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	replaced := func(e *Endpoint) bool { return !e.checked.discovered && e.checked.condition == foreign }
-	if slices.ContainsFunc(p.mu.endpoints, replaced) && !slices.ContainsFunc(p.mu.endpoints, (*Endpoint).healthyLocked) {
-		former, p.mu.cluster = p.mu.cluster, 0
-	}
-	return former
-}
-
-func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed bool) {
-	p.mu.Lock()
-	conn, wasHealthy := p.mu.conn, e.healthyLocked()
-	p.mu.Unlock()
-
-	timed, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	ready := make(chan bool, 1)
-	// A read is slow after the time that makes a probe overdue. The rest remains for asking whether the member is only busy.
-	slow := time.AfterFunc(checkTimeout/3, func() {
-		p.mu.Lock()
-		p.suspectLocked(e)
-		p.mu.Unlock()
-		ready <- wasHealthy && o.Ready(timed, e)
-	})
-	observe := o.BeginRead()
-	// The member must not seem unhealthy because the calls of clients fill the connection.
-	urgent := metadata.AppendToOutgoingContext(Pin(timed, e), rpc.Urgent, "true")
-	r, err := pb.NewKVClient(conn).Range(urgent, &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
-	cancel()
-	applying := !slow.Stop() && <-ready && isTimeout(err)
-	if ctx.Err() != nil {
+	wasHealthy, wasForeign := e.isHealthy(), e.foreign
+	e.problem, e.foreign, e.memberID = v.Problem, v.Foreign, cmp.Or(v.MemberID, e.memberID)
+	if e.isHealthy() == wasHealthy && e.foreign == wasForeign {
 		return false
 	}
-	if err == nil {
-		observe(r.GetHeader().GetClusterId(), r.GetHeader().GetRevision())
-	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	// A long apply delays reads on all members, but not keep-alives, so the last healthy member stays in use.
-	if applying && !slices.ContainsFunc(p.mu.endpoints, func(o *Endpoint) bool { return o != e && o.healthyLocked() }) {
-		return false
-	}
-	former := e.checked.condition
-	e.checked.condition, e.checked.reason = p.conditionLocked(e, r.GetHeader(), err)
-	if e.checked.condition == unhealthy {
-		p.suspectLocked(e)
-	}
-	if e.checked.condition == former {
-		return false
-	}
-	if former == healthy {
+	if wasHealthy {
 		e.abandonLocked(needsHealth)
 	}
 	p.mu.checked.Broadcast()
 	return true
 }
 
-// conditionLocked interprets the response to a check. The first configured endpoint that responds defines the cluster.
-func (p *Pool) conditionLocked(e *Endpoint, header *pb.ResponseHeader, err error) (_ condition, reason string) {
-	switch code := status.Code(err); {
-	case code == codes.OK:
-	case errors.Is(err, errForeign):
-		return otherLineage, "belongs to another cluster than the other endpoints"
-	case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.InvalidArgument:
-		// It requires authentication, and can serve those who have it.
-	case code == codes.DeadlineExceeded && e.checked.dialErr != nil:
-		return unhealthy, e.checked.dialErr.Error()
-	default:
-		return unhealthy, status.Convert(err).Message()
-	}
-	cluster := header.GetClusterId()
-	if cluster == 0 && e.checked.discovered {
-		return unchecked, "does not report its cluster ID"
-	}
-	if cluster == 0 {
-		return healthy, ""
-	}
-	e.checked.memberID = header.GetMemberId()
-	if p.mu.cluster == 0 && !e.checked.discovered {
-		p.mu.cluster = cluster
-	}
-	if cluster != p.mu.cluster {
-		return foreign, fmt.Sprintf("belongs to another cluster, %x", cluster)
-	}
-	return healthy, ""
+// Suspect has an endpoint probed even if no call is pending there, since a new connection may reach a working member.
+func (p *Pool) Suspect(e *Endpoint) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.suspectLocked(e)
 }
 
 type needsHealthKey struct{}
@@ -240,7 +106,7 @@ func needsHealth(c *call) bool { return c.needsHealth }
 func (p *Pool) AwaitHealthy(ctx context.Context) (context.Context, error) {
 	for {
 		p.mu.Lock()
-		checked, found := p.mu.checked.Next(), slices.ContainsFunc(p.mu.endpoints, (*Endpoint).healthyLocked)
+		checked, found := p.mu.checked.Next(), slices.ContainsFunc(p.mu.endpoints, (*Endpoint).isHealthy)
 		p.mu.Unlock()
 		if found {
 			return context.WithValue(ctx, needsHealthKey{}, true), nil

@@ -51,16 +51,13 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 	}
 	var tried []*Endpoint
 	for moves := 0; ; moves++ {
-		limited, cancel := context.WithCancelCause(ctx)
-		c := &call{pool: p, tried: tried, avoid: avoid}
 		all := len(p.Endpoints())
 		hasNext := len(tried)+1 < all
-		if safety == Always && moves < max(all, movesMin) {
-			c.abandon = cancel
-		}
+		c := p.newCall(ctx, plan{tried: tried, unconfirmed: avoid}, safety == Always && moves < max(all, movesMin))
+		c.resent = moves
 		e := p.chooseForHTTP(c)
 		if e == nil {
-			cancel(nil)
+			p.finish(c, err)
 			return err
 		}
 		f := facts{repeatable: safety != Never, hasNext: hasNext}
@@ -68,12 +65,13 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 		if hasNext && safety != Always && !confirms && p.failsVerification(ctx, e) {
 			f.ending, err = rejected, ErrAbandoned
 		} else {
+			limited, cancel := context.WithCancel(c.ctx)
 			err = causeOf(limited, attempt(limited, e))
+			cancel()
 			f.ending = httpEndingOf(err)
 		}
-		cancel(nil)
 		p.finish(c, err)
-		if errors.Is(err, errForeignHTTP) && p.rejectedAsForeign(ctx, c) {
+		if errors.Is(err, errForeignHTTP) && p.rejectedAsForeign(ctx, c, moves) {
 			continue
 		}
 		if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
@@ -148,11 +146,14 @@ type transport struct {
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	t.pool.mu.Lock()
-	stale, expected := t.endpoint.staleHTTP, t.pool.mu.own.lineage.ID
+	stale, outsider, expected := t.endpoint.staleHTTP, t.endpoint.outsider, t.pool.mu.own.lineage.ID
 	t.endpoint.staleHTTP = false
 	t.pool.mu.Unlock()
 	if stale {
 		t.inner.CloseIdleConnections()
+	}
+	if outsider != 0 {
+		return nil, errForeignHTTP
 	}
 
 	var remote net.Addr

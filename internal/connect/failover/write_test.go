@@ -15,11 +15,12 @@ import (
 	"github.com/kvorum/kvorum/fault"
 )
 
-// reportHistory makes all members support request IDs, and lets the pool learn that.
+// reportHistory makes all members support request IDs, and lets the pool survey them and learn that.
 func (c *cluster) reportHistory() {
 	for _, m := range c.members {
 		m.history.Store(1)
 	}
+	_ = c.pool.AdmitWrite(c.t.Context()) // they agree
 	c.pool.Position(c.t.Context())
 	synctest.Wait()
 }
@@ -126,7 +127,7 @@ func TestWrite_IsCopiedIfItIsLost(t *testing.T) {
 		c.reportHistory()
 		c.members[0].losses.Store(1)
 		began := time.Now()
-		if err := c.putOnce(); err != nil || time.Since(began).Round(time.Millisecond) != copyDelay {
+		if err := c.putOnce(); err != nil || time.Since(began).Round(time.Millisecond) != writeLimit {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
@@ -148,7 +149,7 @@ func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
 func TestWrite_StaysUncertainAfterACopy(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, c *cluster) {
 		c.reportHistory()
-		c.members[0].work.Store(int64(2 * copyDelay))
+		c.members[0].work.Store(int64(2 * writeLimit))
 		c.members[1].losses.Store(1)
 		for _, m := range c.members {
 			m.refusal.Store(fault.NoSpace)
