@@ -65,23 +65,28 @@ type member struct {
 func (d *deployment) backups() string { return filepath.Join(d.dir, "backups") }
 func (d *deployment) caFile() string  { return filepath.Join(d.dir, "ca.crt") }
 
-// deploy follows docs/cluster-setup.md and docs/sharing.md. The members run the latest release, and everything else runs
-// this source.
-func deploy(t *testing.T, timing timing) *deployment {
+// newDeployment returns a deployment of three members that have not started.
+func newDeployment(t *testing.T, timing timing, program string) *deployment {
 	d := &deployment{
 		t: t, timing: timing, random: rand.New(rand.NewPCG(testenv.Seed(t), 0)), monitor: newMonitor(t),
 		dir: t.TempDir(), network: network.New(),
 	}
-	release := program.Build(t, program.Releases[len(program.Releases)-1].Commit)
 	for number := range uint64(3) {
-		d.addMember(number+1, release)
+		d.addMember(number+1, program)
 	}
 	d.root, d.operator = d.session("root"), d.session("operator")
+	return d
+}
+
+// deploy follows docs/cluster-setup.md and docs/sharing.md. The members run the latest release, and everything else runs
+// this source.
+func deploy(t *testing.T, timing timing) *deployment {
+	d := newDeployment(t, timing, program.Build(t, program.Last().Commit))
 	d.mountDisk()
 	d.bootstrap()
 
 	d.addUser("operator", "system:monitor", "system:maintain", "system:backup")
-	proxyURL, dns := d.startProxy()
+	proxyURL, dns := d.startProxy(d.root.endpoints)
 	direct, proxied := d.addTeam("shop", dns), d.addTeam("billing", dns)
 	proxied.session.endpoints, proxied.session.caFile = []string{proxyURL}, ""
 	d.teams = []*team{direct, proxied}
@@ -103,7 +108,7 @@ func (d *deployment) session(user string) *session {
 }
 
 // addMember configures a member, whose peers reach it through the network.
-func (d *deployment) addMember(number uint64, program string) {
+func (d *deployment) addMember(number uint64, program string) *member {
 	m := &member{number: number, url: "https://" + port.Free(d.t), dataDir: filepath.Join(d.t.TempDir(), "data")}
 	peer := port.Free(d.t)
 	advertised := d.network.ListenOpaque(d.t, peer, func(conn net.Conn) network.Way {
@@ -122,6 +127,7 @@ func (d *deployment) addMember(number uint64, program string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.members = append(d.members, m)
+	return m
 }
 
 // caller returns the number of the member that has opened a connection, or 0.
@@ -145,11 +151,18 @@ func (d *deployment) bootstrap() {
 	first.args = append(first.args, "--initial-root-password-file="+passwordFile)
 	d.start(&first.server)
 	d.distributeCA()
+	d.join(d.members[1:]...)
+}
 
-	join := d.joinFlags(d.root.run("join-token --data-dir %s", first.dataDir))
-	for _, m := range d.members[1:] {
+// join starts new members with a token of the first one, and waits until they vote.
+func (d *deployment) join(members ...*member) {
+	join := d.joinFlags(d.root.run("join-token --data-dir %s", d.members[0].dataDir))
+	for _, m := range members {
 		m.args = append(m.args, strings.Fields(join)...)
 		d.start(&m.server)
+	}
+	if d.store != nil {
+		d.store.Close() // the members or their CA may have changed
 	}
 	d.store = d.root.connect()
 	d.root.retry("promote the new members", func(ctx context.Context) error {
@@ -178,10 +191,15 @@ func (d *deployment) joinFlags(output string) string {
 
 // distributeCA replaces the clients' copy of ca.crt.
 func (d *deployment) distributeCA() {
-	ca, err := os.ReadFile(filepath.Join(d.members[0].dataDir, "tls", "ca.crt"))
+	d.install(filepath.Join(d.members[0].dataDir, "tls", "ca.crt"), d.caFile())
+}
+
+// install atomically replaces a file with a copy of another one.
+func (d *deployment) install(from, to string) {
+	content, err := os.ReadFile(from)
 	d.root.must(err)
-	d.root.must(os.WriteFile(d.caFile()+".new", ca, 0o600))
-	d.root.must(os.Rename(d.caFile()+".new", d.caFile()))
+	d.root.must(os.WriteFile(to+".new", content, 0o600))
+	d.root.must(os.Rename(to+".new", to))
 }
 
 // start starts a server, and waits until it serves.
@@ -223,7 +241,7 @@ func (d *deployment) addUser(name string, roles ...string) {
 }
 
 // startProxy starts the proxy, and returns its URL and the address of its DNS server.
-func (d *deployment) startProxy() (url, dns string) {
+func (d *deployment) startProxy(endpoints []string) (url, dns string) {
 	d.root.run("role add dns")
 	d.root.run("role grant-permission dns read --prefix /kvorum/services/")
 	d.addUser("dns", "dns")
@@ -233,7 +251,7 @@ func (d *deployment) startProxy() (url, dns string) {
 	d.proxy = &server{
 		name: "the proxy", program: d.root.program, ready: "started gRPC proxy",
 		args: []string{
-			"proxy", "--endpoints=" + strings.Join(d.root.endpoints, ","), "--cacert=" + d.caFile(),
+			"proxy", "--endpoints=" + strings.Join(endpoints, ","), "--cacert=" + d.caFile(),
 			"--listen-addr=" + addr, "--listen-dns=" + dns,
 		},
 		variables: []string{"KVORUM_SERVICES_USER=dns:" + passwordOf("dns")},

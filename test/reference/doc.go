@@ -12,6 +12,9 @@
 // A new feature joins with a type and a row in the table features, and a new operation with a method and a row in the
 // table routine. Both tables are in reference_test.go.
 //
+// TestYears has the same cluster, and applies the procedures that are needed only rarely: it replaces certificates, the CA
+// and all members, and restores the cluster to empty disks. It runs in the campaign tier.
+//
 // The full tier shortens the TTLs and runs each operation once. The campaign keeps the default TTLs, and repeats the
 // routine for an hour, or as long as the test flag -duration says.
 package reference

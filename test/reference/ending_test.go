@@ -43,13 +43,8 @@ func (d *deployment) checkDoctor() {
 
 var restorableRevision = regexp.MustCompile(`can be restored is of .*, revision (\d+)`)
 
-// checkBackups kills all members, restores one from the backups, and compares what each team can read.
-func (d *deployment) checkBackups() {
-	var before []map[string]string
-	for _, team := range d.teams {
-		d.session(team.name).run("put %slast-write done", team.prefix())
-		before = append(before, d.permanentKeys(team))
-	}
+// awaitBackup waits until the backups contain all writes so far.
+func (d *deployment) awaitBackup() {
 	revision := d.root.get(d.store, "any").Header.Revision
 	d.operator.retry("save the last write", func(context.Context) error {
 		list := d.operator.run("backup list %s", d.backups())
@@ -61,6 +56,16 @@ func (d *deployment) checkBackups() {
 		}
 		return fmt.Errorf("revision %d is missing:\n%s", revision, list)
 	})
+}
+
+// checkBackups kills all members, restores one from the backups, and compares what each team can read.
+func (d *deployment) checkBackups() {
+	var before []map[string]string
+	for _, team := range d.teams {
+		d.session(team.name).run("put %slast-write done", team.prefix())
+		before = append(before, d.permanentKeys(team))
+	}
+	d.awaitBackup()
 	for _, m := range d.members {
 		m.process.Kill()
 	}

@@ -62,13 +62,18 @@ func (d *deployment) tightenQuotas() {
 
 // rotateCA follows docs/tls.md.
 func (d *deployment) rotateCA() {
+	d.beginRotation()
+	d.root.run("cert rotate --finish --data-dir %s", d.members[0].dataDir)
+	d.distributeCA()
+}
+
+// beginRotation gives all members a new CA, while they still trust the former one.
+func (d *deployment) beginRotation() {
 	first := d.members[0]
 	join := d.joinFlags(d.root.run("cert rotate --data-dir %s", first.dataDir))
 	for _, m := range d.members[1:] {
 		d.root.run("cert rotate %s --data-dir %s", join, m.dataDir)
 	}
-	d.root.run("cert rotate --finish --data-dir %s", first.dataDir)
-	d.distributeCA()
 }
 
 func (d *deployment) rotateTokenKeys() {

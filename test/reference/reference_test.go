@@ -34,7 +34,7 @@ type operation struct {
 var migration = []operation{
 	{"let the tokens age", (*deployment).outliveTokens},
 	{"upgrade the members", (*deployment).upgrade},
-	{"rotate the CA", (*deployment).rotateCA}, // only once: running clients keep the first CA, which survives one rotation
+	{"rotate the CA", (*deployment).rotateCA}, // only once: etcd's client keeps the first CA, which survives one rotation
 	{"release the data format", (*deployment).releaseFormat},
 	{"tighten the quotas", (*deployment).tightenQuotas},
 }

@@ -43,6 +43,8 @@ type session struct {
 	caFile    string   // "" if the endpoints have no TLS
 	user      string
 
+	certFile, keyFile string // if set, commands authenticate with them instead of the password
+
 	web      *http.Client // created by the first HTTP request
 	requests int          // HTTP requests so far, which selects the next endpoint
 }
@@ -83,9 +85,12 @@ func (s *session) must(err error) {
 }
 
 func (s *session) environment() []string {
-	return slices.Concat(os.Environ(), s.variables, []string{
+	credentials := []string{"KVORUM_USER=" + s.user, "KVORUM_PASSWORD=" + passwordOf(s.user)}
+	if s.certFile != "" {
+		credentials = []string{"KVORUM_CERT=" + s.certFile, "KVORUM_KEY=" + s.keyFile}
+	}
+	return slices.Concat(os.Environ(), s.variables, credentials, []string{
 		"KVORUM_ENDPOINTS=" + strings.Join(s.endpoints, ","), "KVORUM_CACERT=" + s.caFile,
-		"KVORUM_USER=" + s.user, "KVORUM_PASSWORD=" + passwordOf(s.user),
 	})
 }
 

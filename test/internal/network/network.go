@@ -24,7 +24,8 @@ type Network struct {
 		faults   map[Way]Fault
 		changed  wake.Notifier // notified when the faults change
 		crossing map[*crossing]bool
-		truncate int // number of snapshots that are still to be truncated
+		targets  map[string]string // the address behind each listener
+		truncate int               // number of snapshots that are still to be truncated
 	}
 }
 
@@ -60,6 +61,7 @@ func New() *Network {
 	n := &Network{}
 	n.mu.faults = map[Way]Fault{}
 	n.mu.crossing = map[*crossing]bool{}
+	n.mu.targets = map[string]string{}
 	return n
 }
 
@@ -117,6 +119,13 @@ func (n *Network) ListenOpaque(t testing.TB, behind string, wayOf func(net.Conn)
 	return n.listen(t, behind, func(caller net.Conn) opening { return opening{way: wayOf(caller)} })
 }
 
+// Redirect leads new connections to one of the network's addresses elsewhere, as a changed DNS record does.
+func (n *Network) Redirect(addr, behind string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mu.targets[addr] = behind
+}
+
 // An opening is what the network knows about a new connection.
 type opening struct {
 	way      Way
@@ -130,6 +139,7 @@ func (n *Network) listen(t testing.TB, behind string, open func(net.Conn) openin
 	if err != nil {
 		t.Fatal(err)
 	}
+	n.Redirect(l.Addr().String(), behind)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -138,7 +148,10 @@ func (n *Network) listen(t testing.TB, behind string, open func(net.Conn) openin
 			if err != nil {
 				return // closed
 			}
-			running.Go(func() { n.cross(ctx, conn, behind, open) })
+			n.mu.Lock()
+			target := n.mu.targets[l.Addr().String()]
+			n.mu.Unlock()
+			running.Go(func() { n.cross(ctx, conn, target, open) })
 		}
 	})
 	t.Cleanup(func() {
