@@ -134,7 +134,7 @@ func parse() options {
 	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady, slow-disk and large")
 	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts, and that stalls holds")
 	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
-	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large measures undisturbed puts; a fleet idles for a third of it")
+	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large and data-standby measure puts; a fleet idles for a third of it")
 	flag.DurationVar(&o.searchTime, "search", 0, "time limit of that search for each server; default: none")
 	flag.StringVar(&o.baseline, "baseline", "", "path or commit of another version of kvorum, which runs too in loads of several steps")
 	flag.BoolVar(&o.busy, "busy", false, "print tables even if other processes used over a tenth of the cores; pages and charts never get them")
@@ -300,7 +300,7 @@ const (
 
 func sections(o options) []*section {
 	nodes, stalls := kubernetesSections(o)
-	all := []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), nodes, stalls, largeStore(o), putTails(o), manyPods(o), failoverTimes(o),
+	all := []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), distantStandby(), sharedConnection(o), nodes, stalls, largeStore(o), putTails(o), manyPods(o), failoverTimes(o),
 		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
 		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o), etcdTool(o), smallStore(o),
 		burst(o, "burst", false), burst(o, "burst-compacted", true)}
