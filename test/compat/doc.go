@@ -6,7 +6,9 @@
 // The campaign tier ("make compat") adds etcdctl 3.7, built from the module in
 // test/bench/etcd, Debian's etcdctl and etcd 3.4, the gRPC clients of Node.js and
 // Python, and programs that log in with a password, such as CoreDNS and Patroni.
-// The test flags -etcdctl and -etcd34 name other builds of these.
+// The test flags -etcdctl and -etcd34 name other builds of these. The tests of the
+// swap, of imports and of standbys also build the releases of etcd 3.5 and 3.6 that
+// have a module in the directory etcd ("make etcd-releases").
 //
 // To record the responses of a real etcd:
 //

@@ -15,7 +15,7 @@ import (
 
 // TestFollow_Etcd follows a real etcd while it is changed at random and killed, and takes over.
 func TestFollow_Etcd(t *testing.T) {
-	forEachEtcd(t, testFollow)
+	forEachRelease(t, testFollow)
 }
 
 func testFollow(t *testing.T, binary string) {

@@ -29,7 +29,7 @@ var etcdsFlag = flag.String("etcds", "", "further servers for TestImport and Tes
 
 // TestImport kills a real etcd while clients write to it, and imports its data
 // directory. The result must be what the same etcd has after its own restart.
-func TestImport(t *testing.T) { forEachEtcd(t, testImport) }
+func TestImport(t *testing.T) { forEachRelease(t, testImport) }
 
 func etcd37(t *testing.T) string { return buildEtcd(t, "server") }
 
@@ -153,11 +153,15 @@ func churn(t *testing.T, s *process.Server, seed uint64) {
 		want(t, ignoreRole(err))
 	}
 
+	status, err := root.Status(ctx, s.ClientURL())
+	want(t, err)
+
 	var written atomic.Int64
 	enough := make(chan struct{})
 	var group sync.WaitGroup
 	for i, client := range []*clientv3.Client{root, root, connectAs(t, s, "user"), connectAs(t, s, "user")} {
 		c := &churner{Client: client, Rand: rand.New(rand.NewPCG(seed, uint64(i))), name: fmt.Sprint(i)}
+		c.plainTxns = client != root && hasUncertainRules(status.Version)
 		group.Go(func() {
 			for ctx.Err() == nil {
 				if c.change(ctx) == nil && written.Add(1) == churnWrites() {
@@ -200,6 +204,8 @@ type churner struct {
 	*rand.Rand
 	name   string
 	leases []clientv3.LeaseID
+
+	plainTxns bool // transactions are not nested, and attach no leases
 }
 
 func (c *churner) key() string { return fmt.Sprint("k", c.IntN(60)) }
@@ -239,10 +245,14 @@ func (c *churner) txn(depth int) clientv3.Op {
 			case 1:
 				ops = append(ops, clientv3.OpGet("k", clientv3.WithRange("k5")))
 			default:
-				ops = append(ops, c.put())
+				if c.plainTxns {
+					ops = append(ops, clientv3.OpPut(c.key(), "plain"))
+				} else {
+					ops = append(ops, c.put())
+				}
 			}
 		}
-		if depth > 0 {
+		if depth > 0 && !c.plainTxns {
 			ops = append(ops, c.txn(depth-1))
 		}
 		return ops

@@ -41,7 +41,7 @@ func TestReplay_MatchesEtcd(t *testing.T) {
 
 func TestReplay_MatchesEachEtcd(t *testing.T) {
 	testenv.Campaign(t)
-	forEachEtcd(t, func(t *testing.T, etcd string) { testReplay(t, etcd, *replayRequests) })
+	forEachRelease(t, func(t *testing.T, etcd string) { testReplay(t, etcd, *replayRequests) })
 }
 
 // testReplay gives etcd's directory an old database, so that an import must replay all later requests from the log.
@@ -220,10 +220,16 @@ type randomRequests struct {
 	// withoutReads omits ranges from transactions. Before 3.7, only the member that has received a transaction checks
 	// its ranges, so one that fails makes the members of etcd diverge.
 	withoutReads bool
+
+	// decidable omits the requests that some patch releases of etcd refuse and others execute. No alarm is raised, and only
+	// root sends transactions that are empty or nested, or whose puts need further permissions.
+	decidable bool
+	plainTxn  bool // that limit applies to the current request
 }
 
 func newRandomRequests(c *swapCluster, seed uint64, m *swapMember) *randomRequests {
 	r := &randomRequests{Rand: rand.New(rand.NewPCG(seed, 0)), t: c.t, root: c.connect("root", m).ActiveConnection()}
+	r.decidable = hasUncertainRules(c.status(m).Version)
 	for _, name := range randomUsers {
 		r.users = append(r.users, c.connect(name, m).ActiveConnection())
 	}
@@ -302,7 +308,7 @@ func (r *randomRequests) request(ctx context.Context) (any, error) {
 	if r.IntN(10) == 0 {
 		admin = anyone
 	}
-	r.openEnded = r.IntN(3) == 0
+	r.openEnded, r.plainTxn = r.IntN(3) == 0, r.decidable && anyone != r.root
 	kv, leases := pb.NewKVClient(anyone), pb.NewLeaseClient(anyone)
 	switch dice := r.IntN(100); {
 	case dice < 20:
@@ -318,7 +324,7 @@ func (r *randomRequests) request(ctx context.Context) (any, error) {
 		return leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: r.lease()})
 	case dice < 73:
 		return pb.NewKVClient(admin).Compact(ctx, &pb.CompactionRequest{Revision: r.someRevision(), Physical: true})
-	case dice < 76:
+	case dice < 76 && !r.decidable:
 		return pb.NewMaintenanceClient(admin).Alarm(ctx, &pb.AlarmRequest{
 			Action:   pick(r, pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE),
 			Alarm:    pick(r, pb.AlarmType_NOSPACE, pb.AlarmType_NOSPACE, pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT),
@@ -413,7 +419,11 @@ func (r *randomRequests) delete() *pb.DeleteRangeRequest {
 
 func (r *randomRequests) txn(depth int) *pb.TxnRequest {
 	q := new(pb.TxnRequest)
-	for range r.IntN(3) {
+	comparisons := r.IntN(3)
+	if r.plainTxn {
+		comparisons = max(1, comparisons)
+	}
+	for range comparisons {
 		c := &pb.Compare{Result: pb.Compare_CompareResult(r.IntN(5)), Target: pb.Compare_CompareTarget(r.IntN(6))}
 		c.Key, c.RangeEnd = r.span()
 		switch r.IntN(5) { // The value need not match the target.
@@ -440,7 +450,7 @@ func (r *randomRequests) txn(depth int) *pb.TxnRequest {
 
 func (r *randomRequests) operation(depth int) *pb.RequestOp {
 	switch dice := r.IntN(8); {
-	case dice < 2 && depth > 0:
+	case dice < 2 && depth > 0 && !r.plainTxn:
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r.txn(depth - 1)}}
 	case dice == 2 && !r.withoutReads:
 		q := &pb.RangeRequest{Revision: pick(r, 0, 0, 0, -1, -2, r.someRevision()), Limit: r.Int64N(3) - 1}
@@ -450,5 +460,9 @@ func (r *randomRequests) operation(depth int) *pb.RequestOp {
 	case dice < 5:
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r.delete()}}
 	}
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: r.put()}}
+	put := r.put()
+	if r.plainTxn {
+		put.PrevKv, put.Lease = false, 0
+	}
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
 }

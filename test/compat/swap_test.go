@@ -54,7 +54,7 @@ func (c *swapCluster) shuffled(r *mathrand.Rand) []*swapMember {
 // The members are swapped in turn, each when the previous one is healthy.
 func TestSwap_RunningCluster(t *testing.T) {
 	testenv.Campaign(t)
-	forEachEtcd(t, func(t *testing.T, etcd string) {
+	forEachRelease(t, func(t *testing.T, etcd string) {
 		for _, size := range []int{1, 3, 5} {
 			t.Run(fmt.Sprint(size), func(t *testing.T) { testSwap(t, etcd, size) })
 		}
@@ -451,7 +451,7 @@ func TestSwap_ResetAndRestoreOfTalos(t *testing.T) {
 // etcd starts on the files that a conversion has kept, and a survivor of a cluster continues alone.
 func TestSwap_RollbackAndForce(t *testing.T) {
 	testenv.Campaign(t)
-	forEachEtcd(t, func(t *testing.T, etcd string) {
+	forEachRelease(t, func(t *testing.T, etcd string) {
 		c := startEtcd(t, etcd, 3)
 		m, root := c.members[0], c.connect("root", c.members[0])
 		_, err := root.Put(t.Context(), "key", "saved")

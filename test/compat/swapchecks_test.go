@@ -236,7 +236,7 @@ func (c *swapCluster) checkStalls() {
 // etcd compacts while the first member is down.
 func TestSwap_ComparesAcrossCompactions(t *testing.T) {
 	testenv.Campaign(t)
-	forEachEtcd(t, func(t *testing.T, etcd string) {
+	forEachRelease(t, func(t *testing.T, etcd string) {
 		d := &swapDrill{swapCluster: newSwapCluster(t, etcd, 3)}
 		d.startWithData()
 		m, other := d.members[0], d.members[1]

@@ -17,9 +17,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
+	builds "github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/linear"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -42,20 +44,30 @@ type swapMember struct {
 	flags                  []string
 }
 
-// forEachEtcd runs a test with each real etcd that is available.
+// forEachEtcd runs a test with the oldest and the newest supported version of etcd, and with the servers of -etcds.
 func forEachEtcd(t *testing.T, test func(t *testing.T, etcd string)) {
-	for _, binary := range append(filepath.SplitList(*etcdsFlag), "3.4", "3.7") {
-		t.Run(filepath.Base(binary), func(t *testing.T) {
-			switch binary {
-			case "3.4":
-				binary = etcd34(t)
-			case "3.7":
-				binary = etcd37(t)
-			}
-			test(t, binary)
+	t.Run("3.4", func(t *testing.T) { test(t, etcd34(t)) })
+	t.Run("3.7", func(t *testing.T) { test(t, etcd37(t)) })
+	for _, binary := range filepath.SplitList(*etcdsFlag) {
+		t.Run(filepath.Base(binary), func(t *testing.T) { test(t, binary) })
+	}
+}
+
+// forEachRelease is like forEachEtcd, and adds releases of 3.5 and 3.6. It is for tests of what differs between them: the
+// files, the rules of the log, and watches.
+func forEachRelease(t *testing.T, test func(t *testing.T, etcd string)) {
+	forEachEtcd(t, test)
+	for _, version := range builds.EarlierEtcds {
+		t.Run(version, func(t *testing.T) {
+			testenv.Campaign(t)
+			test(t, builds.EarlierEtcd(t, version))
 		})
 	}
 }
+
+// hasUncertainRules reports whether the patch releases of a version differ in which requests they refuse. An import then
+// stops at such a request in the log, as docs/decisions/0029-swap.md describes, so random requests must not include one.
+func hasUncertainRules(version string) bool { return version >= "3.5" && version < "3.7" }
 
 // newSwapCluster returns a cluster whose members have not started.
 func newSwapCluster(t *testing.T, etcd string, size int, flags ...string) *swapCluster {
