@@ -6,18 +6,36 @@ import (
 	"testing"
 )
 
-// etcdBuilds maps the name of a program to a function that builds it once.
+// EarlierEtcds are the releases of etcd that have a module in test/compat/etcd, oldest first. 3.5.12 lacks the fixes of
+// 2024 for watches and compactions.
+var EarlierEtcds = []string{"3.5.12", "3.5.37", "3.6.18"}
+
+// etcdBuilds maps the path of a program in the cache to a function that builds it once.
 var etcdBuilds sync.Map
 
 // Etcd returns one of etcd's programs, of the version in test/bench/etcd: server, etcdctl or etcdutl.
 func Etcd(t testing.TB, name string) string {
 	t.Helper()
-	build, _ := etcdBuilds.LoadOrStore(name, sync.OnceValues(func() (string, error) {
+	return buildEtcd(t, "test/bench/etcd", "etcd", name)
+}
+
+// EarlierEtcd returns the server of one of EarlierEtcds. Its etcdutl is in the same directory.
+func EarlierEtcd(t testing.TB, version string) string {
+	t.Helper()
+	module, dir := "test/compat/etcd/"+version, "etcd-"+version
+	buildEtcd(t, module, dir, "etcdutl")
+	return buildEtcd(t, module, dir, "server")
+}
+
+// buildEtcd builds a program with the versions that a module requires, into a directory of the cache.
+func buildEtcd(t testing.TB, module, dir, name string) string {
+	t.Helper()
+	build, _ := etcdBuilds.LoadOrStore(filepath.Join(dir, name), sync.OnceValues(func() (string, error) {
 		source, err := root()
 		if err != nil {
 			return "", err
 		}
-		return buildPackage(filepath.Join(source, "test", "bench", "etcd"), "go.etcd.io/etcd/"+name+"/v3", "etcd", name)
+		return buildPackage(filepath.Join(source, module), "go.etcd.io/etcd/"+name+"/v3", dir, name)
 	}))
 	binary, err := build.(func() (string, error))()
 	if err != nil {
