@@ -1,4 +1,4 @@
-# Everything requires only Go, except browser, compat, helm, kubernetes, lint, monitoring and vm, which print what they need.
+# Everything requires only Go, except browser, compat, etcd-releases, helm, kubernetes, lint, monitoring and vm, which print what they need.
 
 # The one build configuration: that of the README, the tests, the benchmarks and the packages.
 export CGO_ENABLED := 0
@@ -29,7 +29,7 @@ RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Im
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
 RACE = -race -tags invariants,pebblegozstd $(RACE_PACKAGES)
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce vm
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -151,6 +151,10 @@ compat: ## tests with unmodified clients of several versions, and comparison wit
 	@/usr/bin/python3 -c 'import etcd3gw' 2>/dev/null || echo "not tested: python-etcd3gw: apt-get install python3-etcd3gw"
 	@command -v patroni >/dev/null || echo "not tested: Patroni: apt-get install patroni postgresql python3-idna"
 	$(CAMPAIGN) ./test/compat ./ctl
+
+etcd-releases: ## the swap, imports and standbys with etcd 3.4 to 3.7, also after restores and upgrades; builds 3.5 and later
+	@command -v etcd >/dev/null || { echo "installing Debian's etcd-server, which is 3.4"; apt-get update -q && apt-get install -qy etcd-server; }
+	$(CAMPAIGN) ./test/compat -run 'TestPast|TestImport$$|TestFollow|TestReplay|TestSwap_(RunningCluster|RollbackAndForce|ComparesAcrossCompactions)'
 
 kubernetes: ## a real kube-apiserver, whose members restart and are killed; KUBE=DIR names the directory of its programs
 	@PATH="$(abspath $(KUBE)):$$PATH"; command -v kube-apiserver >/dev/null && command -v kubectl >/dev/null || { \
