@@ -112,6 +112,7 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 	if o.ListenDNS != "" {
 		l.dns, err = dnsserver.Listen(dnsserver.Options{
 			Address: o.ListenDNS, Domain: o.DNSDomain, Role: o.DNSRole, UnscaledWeights: o.DNSUnscaledWeights,
+			Datacenter: o.ConsulDatacenter,
 		})
 		if err != nil {
 			return nil, err

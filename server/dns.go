@@ -16,6 +16,7 @@ func listenForDNS(s *config.Server) (*dnsserver.Server, error) {
 	}
 	server, err := dnsserver.Listen(dnsserver.Options{
 		Address: s.ListenDNS, Domain: s.DNSDomain, Role: s.DNSRole, UnscaledWeights: s.DNSUnscaledWeights,
+		Datacenter: s.Requests.ConsulDatacenter,
 	})
 	if err == nil {
 		s.ListenDNS = server.Addr()

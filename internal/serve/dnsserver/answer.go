@@ -39,6 +39,7 @@ type handler struct {
 	source  Source
 	queries map[int]*metric.Counter // by response code
 
+	datacenter      string // an optional label before the zone, or ""
 	unscaledWeights bool
 }
 
@@ -137,11 +138,18 @@ func (h *handler) resolve(r *response) int {
 	labels := dns.SplitDomainName(name)
 	labels = labels[:len(labels)-dns.CountLabel(h.zone)]
 	slices.Reverse(labels)
-	switch n := len(labels); {
-	case n == 0:
+	if len(labels) == 0 {
 		h.apex(r)
 		return dns.RcodeSuccess
-	case labels[0] != "service" && labels[0] != "instance":
+	}
+	isKind := func(label string) bool { return label == "service" || label == "instance" }
+	if !isKind(labels[0]) && strings.EqualFold(labels[0], h.datacenter) {
+		labels = labels[1:]
+	}
+	switch n := len(labels); {
+	case n == 0:
+		return dns.RcodeSuccess
+	case !isKind(labels[0]):
 		return dns.RcodeNameError
 	case n == 1:
 		return dns.RcodeSuccess

@@ -63,6 +63,7 @@ func exchange(t *testing.T, h *handler, q *dns.Msg, udp bool) (*dns.Msg, int) {
 
 func TestRespond_Names(t *testing.T) {
 	h, foreign := testHandler(), instanceLabel("x:80")
+	h.datacenter = "DC1"
 	srv := "NOERROR 1 100 80 a.web.instance.z., 1 100 80 c.web.instance.z., 1 100 80 " + foreign +
 		".web.instance.z., 1 100 80 web.example., 1 100 81 b.web.instance.z."
 	for question, want := range map[string]string{
@@ -79,6 +80,9 @@ func TestRespond_Names(t *testing.T) {
 		"_web.a._tcp.service.z. SRV":   "NXDOMAIN",
 		"z.web.instance.z. A":          "NOERROR 10.0.0.9",
 		foreign + ".web.instance.z. A": "NOERROR 10.0.0.2",
+		"web.service.dc1.z. A":         "NOERROR 10.0.0.1, 10.0.0.2",
+		"dc1.z. NS":                    "NOERROR",
+		"web.service.dc2.z. A":         "NXDOMAIN",
 		"z. NS":                        "NOERROR z.",
 		"web.service.z. MX":            "NOERROR",
 		"eu.web.service.z. AAAA":       "NOERROR",

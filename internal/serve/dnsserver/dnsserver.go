@@ -30,7 +30,8 @@ type Options struct {
 	Domain  string // the zone
 	Role    string // with authentication, only services that this role may read are shown
 
-	UnscaledWeights bool // SRV records ignore services.Targets.WeightFactor
+	Datacenter      string // if set, names may have this label before the zone, as in Consul
+	UnscaledWeights bool   // SRV records ignore services.Targets.WeightFactor
 }
 
 // Source is the services that a Server shows. *services.Module implements it.
@@ -42,6 +43,7 @@ type Source interface {
 // Server is the sockets of a DNS server.
 type Server struct {
 	zone, role      string
+	datacenter      string
 	unscaledWeights bool
 	udp             datagrams
 	tcp             net.Listener
@@ -55,7 +57,7 @@ func Listen(o Options) (*Server, error) {
 			return nil, fmt.Errorf("--dns-domain %q is not a valid domain name of at most 100 bytes", o.Domain)
 		}
 	}
-	s := &Server{zone: domain + ".", role: cmp.Or(o.Role, DefaultRole), unscaledWeights: o.UnscaledWeights}
+	s := &Server{zone: domain + ".", role: cmp.Or(o.Role, DefaultRole), datacenter: o.Datacenter, unscaledWeights: o.UnscaledWeights}
 	var err error
 	// The port that the system chooses for TCP may be in use for UDP.
 	for attempt := 0; attempt == 0 || (attempt < 10 && strings.HasSuffix(o.Address, ":0")); attempt++ {
@@ -85,7 +87,7 @@ func (s *Server) Close() {
 func (s *Server) Serve(ctx context.Context, source Source, metrics *metric.Registry) error {
 	source.Publish(s.role)
 	h := newHandler(s.zone, source, metrics)
-	h.unscaledWeights = s.unscaledWeights
+	h.datacenter, h.unscaledWeights = s.datacenter, s.unscaledWeights
 	g, ctx := errgroup.WithContext(ctx)
 	for range min(runtime.GOMAXPROCS(0), readersMax) {
 		g.Go(func() error { return s.udp.serve(h) })
