@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -27,6 +28,21 @@ func TestInitialCluster_HasSameIDsAsInEtcd(t *testing.T) {
 		if got := fmt.Sprintf("%x", seed.MemberID(tt.token)); tt.member != "" && got != tt.member {
 			t.Errorf("%s under %s: member %s, want %s", tt.cluster, tt.token, got, tt.member)
 		}
+	}
+}
+
+func TestParse_RejectsAHostThatCollidesWithLocalhost(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("other systems may permit both listeners")
+	}
+	for _, host := range []string{"0.0.0.0", "::", "[::]"} {
+		if _, _, err := Parse([]string{"--host", host}, nil, "kvorum"); err == nil || !strings.Contains(err.Error(), "one address") {
+			t.Errorf("--host %s: %v", host, err)
+		}
+	}
+	const explicit = "--host=0.0.0.0 --listen-client-urls=http://localhost:2379 --advertise-client-urls=http://localhost:2379"
+	if _, _, err := Parse(strings.Fields(explicit), nil, "kvorum"); err != nil {
+		t.Errorf("with a listener for clients: %v", err)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -203,6 +204,11 @@ func (p *parser) deriveAddresses(s *Server) error {
 			*side.own = own
 		}
 		if side.flag == "listen-client-urls" {
+			// Linux does not let a listener on all addresses share its port with the one on localhost.
+			if net.ParseIP(host).IsUnspecified() && runtime.GOOS == "linux" {
+				return fmt.Errorf("config: --host=%s: must be one address of this machine; to listen on all, set "+
+					"--listen-client-urls and --advertise-client-urls", s.Host)
+			}
 			local := slices.Clone(*side.listen) // where clients on this machine expect it
 			if host == "127.0.0.1" {
 				// The same address under another name would be in use. An https and an http URL may share one.
