@@ -85,6 +85,10 @@ func fill(dataDir, path string, id Identity, load func(*state.Machine, *state.Lo
 	if err := d.SaveIdentity(id); err != nil {
 		return err
 	}
+	if before.Replaced != "" {
+		// The operator will delete the replaced data. The audit log returns only now, because a failed Fill deletes all content.
+		_ = moveEntries(filepath.Join(path, before.Replaced), path, isAuditLog) // otherwise it stays with that data
+	}
 	_ = d.KeepEtcdLayout(dataDir, true) // the server tries again, and reports a failure
 	return nil
 }

@@ -25,6 +25,9 @@ const (
 // newName returns the name of a new directory for earlier content.
 func newName(prefix string) string { return prefix + time.Now().UTC().Format("20060102T150405.000Z") }
 
+// isAuditLog reports whether a name is that of the audit log, or of one of its rotated files.
+func isAuditLog(name string) bool { return strings.HasPrefix(name, "audit") }
+
 // moveDataAside moves everything but the certificates and the audit log to the subdirectory kept. Data on other volumes move
 // to such a subdirectory there. It can be repeated after a crash.
 func (d *DataDir) moveDataAside(kept, walDir string, log *slog.Logger) (err error) {
@@ -34,7 +37,7 @@ func (d *DataDir) moveDataAside(kept, walDir string, log *slog.Logger) (err erro
 	if err == nil {
 		stays := only(lockName, reserveName, rejoinName, datadir.Certificates, datadir.Member)
 		err = setAside(d.Path, kept, func(name string) bool {
-			return !stays(name) && !strings.HasPrefix(name, "audit") && !d.isMark(name)
+			return !stays(name) && !isAuditLog(name) && !d.isMark(name)
 		})
 	}
 	if err != nil {

@@ -49,8 +49,20 @@ func TestSetAside_KeepsTheOldData(t *testing.T) {
 	}
 	must(t, Fill(dir, filled, load))
 	must(t, open(dir))
-	if got := contentOf(t, kept); !maps.Equal(got, old) {
-		t.Errorf("kept %v, want %v", got, old)
+	checkKept(t, dir, kept, old)
+}
+
+// checkKept checks that the audit log is still in a restored directory, and that the rest of its old content is in kept.
+func checkKept(t *testing.T, dir, kept string, old map[string]string) {
+	t.Helper()
+	const audit = "/audit.log"
+	if got := contentOf(t, dir)[audit]; got != old[audit] {
+		t.Errorf("the audit log is %q, want %q", got, old[audit])
+	}
+	want := maps.Clone(old)
+	delete(want, audit)
+	if got := contentOf(t, kept); !maps.Equal(got, want) {
+		t.Errorf("kept %v, want %v", got, want)
 	}
 }
 
@@ -117,7 +129,7 @@ func TestSetAside_ContinuesAfterCrash(t *testing.T) {
 			must(t, os.WriteFile(filepath.Join(dir, from, datadir.Identity), text, 0o600))
 		},
 		func(t *testing.T, dir string) {
-			must(t, (&DataDir{Path: dir}).SaveIdentity(Identity{Unfinished: true}))
+			must(t, (&DataDir{Path: dir}).SaveIdentity(Identity{Unfinished: true, Replaced: replacedPrefix + "1"}))
 		},
 		func(t *testing.T, dir string) {
 			must(t, os.Rename(filepath.Join(dir, "wal"), filepath.Join(dir, from, "wal")))
@@ -139,8 +151,6 @@ func TestSetAside_ContinuesAfterCrash(t *testing.T) {
 		must(t, err)
 		must(t, Fill(dir, filled, load))
 		must(t, open(dir))
-		if got := contentOf(t, kept); !maps.Equal(got, old) {
-			t.Errorf("step %d: kept %v, want %v", last, got, old)
-		}
+		checkKept(t, dir, kept, old)
 	}
 }
