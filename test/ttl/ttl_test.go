@@ -47,7 +47,13 @@ func (s site) proxy(namespace string) site {
 // put writes the key /k by HTTP. headers alternates between names and values.
 func (s site) put(ttl, value string, status int, headers ...string) (body string) {
 	s.t.Helper()
-	request, err := http.NewRequest(http.MethodPut, s.url+"/api/v1/kv?key=/k&ttl="+ttl, strings.NewReader(value))
+	return s.send(http.MethodPut, "&ttl="+ttl, value, status, headers...)
+}
+
+// send sends a request for the key /k, with further parameters.
+func (s site) send(method, parameters, value string, status int, headers ...string) (body string) {
+	s.t.Helper()
+	request, err := http.NewRequest(method, s.url+"/api/v1/kv?key=/k"+parameters, strings.NewReader(value))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -64,7 +70,7 @@ func (s site) put(ttl, value string, status int, headers ...string) (body string
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err != nil || response.StatusCode != status {
-		s.t.Fatalf("put %s: status %d, want %d: %s %v", value, response.StatusCode, status, text, err)
+		s.t.Fatalf("%s %s: status %d, want %d: %s %v", method, value, response.StatusCode, status, text, err)
 	}
 	return string(text)
 }
@@ -150,6 +156,21 @@ func TestTTL_AFalseConditionChangesNothing(t *testing.T) {
 	}
 	s.put("1h", "c", 200, "If-Match", `"2"`)
 	s.wantLeases(1)
+}
+
+func TestTTL_AConditionalDeletionReleasesTheLease(t *testing.T) {
+	member := start(t)
+	for _, s := range []site{member, member.proxy("")} {
+		s.put("1h", "a", 200, "If-None-Match", "*")
+		s.send(http.MethodDelete, "", "", 412, "If-Match", `"1"`)
+		member.wantLeases(1)
+		s.send(http.MethodDelete, "", "", 200, "If-Match", "*")
+		member.wantLeases(0)
+	}
+	session := strings.Fields(member.run("lease grant 600"))[1]
+	member.run("put /k 1 --lease=" + session)
+	member.send(http.MethodDelete, "", "", 200, "If-Match", "*")
+	member.wantLeases(1)
 }
 
 func TestTTL_ARepetitionGetsTheFirstOutcome(t *testing.T) {

@@ -86,6 +86,20 @@ func (w Write) Do(ctx context.Context) (*pb.PutResponse, error) {
 	return r, nil
 }
 
+// Delete calls commit, which deletes a key, and then revokes the lease that a Write had attached to it. Otherwise that lease
+// would count toward the user's quota until it expires. It needs permission to read the key.
+func Delete(ctx context.Context, store coord.Store, key []byte, commit func() error) error {
+	// A failed or outdated read only leaves the lease to expire, so it need not wait for a quorum.
+	found, _ := store.KV.Range(ctx, &pb.RangeRequest{Key: key, Serializable: true})
+	if err := commit(); err != nil {
+		return err
+	}
+	if kvs := found.GetKvs(); len(kvs) > 0 {
+		Write{Store: store, Put: &pb.PutRequest{Key: key}}.release(ctx, kvs[0].Lease)
+	}
+	return nil
+}
+
 // grant returns the lease for the write. granted is false if an earlier attempt has created it.
 func (w Write) grant(ctx context.Context) (id int64, granted bool, err error) {
 	seed := cmp.Or(w.ID, rand.Text())

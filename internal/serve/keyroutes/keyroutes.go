@@ -159,7 +159,12 @@ func (m Module) put(r *coord.Request, key []byte) (any, error) {
 
 func remove(r *coord.Request, key []byte) (any, error) {
 	if kv.IsConditional(r.Header) {
-		result, err := writeIf(r, key, kv.Delete(string(key)))
+		// Only a conditional deletion releases the lease of a TTL: any other may come from a user who cannot read the key.
+		var result *pb.TxnResponse
+		err := ttl.Delete(r.Context(), r.Store, key, func() (err error) {
+			result, err = writeIf(r, key, kv.Delete(string(key)))
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}
