@@ -13,6 +13,8 @@ paths:
       operationId: listBackups
       tags: [cluster]
       summary: List the backups
+      x-permission: ['role system:backup']
+      x-consistency: local
       responses:
         "200":
           description: Success.
@@ -24,6 +26,8 @@ paths:
       operationId: startBackup
       tags: [cluster]
       summary: Make a backup
+      x-permission: ['role system:backup']
+      x-consistency: write
       responses:
         "200":
           description: Success.
@@ -34,6 +38,8 @@ paths:
       operationId: verifyBackup
       tags: [cluster]
       summary: Verify a backup
+      x-permission: ['role system:backup']
+      x-consistency: local
       parameters:
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the backup.}
       responses:
@@ -48,6 +54,8 @@ paths:
       operationId: getRestoreSteps
       tags: [cluster]
       summary: Read the steps that restore a backup
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: 'The revision to restore; default: the newest.'}
       responses:
@@ -62,6 +70,8 @@ paths:
       operationId: listCertificates
       tags: [cluster]
       summary: List the certificates of the connected clients
+      x-permission: ['role system:monitor or system:backup']
+      x-consistency: local
       responses:
         "200":
           description: Success.
@@ -74,6 +84,8 @@ paths:
       operationId: getCluster
       tags: [cluster]
       summary: Read the members, the health and the findings
+      x-permission: [any user]
+      x-consistency: diagnostic
       responses:
         "200":
           description: Success.
@@ -84,6 +96,8 @@ paths:
       operationId: deleted
       tags: [keys]
       summary: List deleted keys
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
@@ -102,6 +116,8 @@ paths:
       operationId: diff
       tags: [keys]
       summary: List the keys that differ between two revisions
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: from, in: query, required: true, schema: {type: integer, format: int64}, description: Older revision.}
@@ -121,6 +137,8 @@ paths:
       operationId: parseDocument
       tags: [keys]
       summary: Convert a document to keys, without storing them
+      x-permission: [any user]
+      x-consistency: none
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/DocumentRequest'}}}
       responses:
@@ -135,6 +153,8 @@ paths:
       operationId: getEvents
       tags: [cluster]
       summary: List the last events of the cluster
+      x-permission: [any user]
+      x-consistency: local
       responses:
         "200":
           description: Success.
@@ -147,6 +167,8 @@ paths:
       operationId: export
       tags: [keys]
       summary: Get a page of a folder as a document
+      x-permission: [any user]
+      x-consistency: linearizable
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/ExportRequest'}}}
       responses:
@@ -161,6 +183,8 @@ paths:
       operationId: fencedDelete
       tags: [locks]
       summary: Delete a key while a token holds a lock
+      x-permission: [read --lock NAME, write KEY]
+      x-consistency: write
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
         - {name: fence, in: query, required: true, schema: {type: string}, description: 'LOCK:TOKEN, the fence field of the grant.'}
@@ -178,6 +202,8 @@ paths:
       operationId: fencedPut
       tags: [locks]
       summary: Write a key while a token holds a lock
+      x-permission: [read --lock NAME, write KEY]
+      x-consistency: write
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
         - {name: fence, in: query, required: true, schema: {type: string}, description: 'LOCK:TOKEN, the fence field of the grant.'}
@@ -198,6 +224,8 @@ paths:
       operationId: getFindings
       tags: [cluster]
       summary: List the findings about the services, queues, prefixes and users that the caller may see
+      x-permission: [any user]
+      x-consistency: diagnostic
       responses:
         "200":
           description: Success.
@@ -208,6 +236,8 @@ paths:
       operationId: getFolder
       tags: [keys]
       summary: Read a folder, or wait until it changes
+      x-permission: [read /FOLDER/ --prefix]
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: Key prefix.}
         - {name: since, in: query, schema: {type: integer, format: int64}, description: Revision of the previous response; wait for a change.}
@@ -229,6 +259,8 @@ paths:
       operationId: followFolder
       tags: [keys]
       summary: Report a machine's configuration, and wait until it must change
+      x-permission: [read /FOLDER/ --prefix, read --releases /FOLDER/, readwrite --reports /FOLDER/]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: machine, in: query, required: true, schema: {type: string}, description: Name of the machine.}
@@ -259,6 +291,8 @@ paths:
       operationId: history
       tags: [keys]
       summary: List the versions of a key
+      x-permission: [read KEY]
+      x-consistency: local
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key.}
         - {name: before, in: query, schema: {type: integer, format: int64}, description: Only versions before this revision.}
@@ -276,6 +310,8 @@ paths:
       operationId: listKeys
       tags: [keys]
       summary: List all keys below a prefix
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
@@ -296,6 +332,8 @@ paths:
       operationId: deleteKey
       tags: [keys]
       summary: Delete a key, if it exists
+      x-permission: [write KEY]
+      x-consistency: write
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
         - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
@@ -316,6 +354,8 @@ paths:
       operationId: getKey
       tags: [keys]
       summary: Read the value of a key
+      x-permission: [read KEY]
+      x-consistency: linearizable
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
@@ -340,6 +380,8 @@ paths:
       operationId: putKey
       tags: [keys]
       summary: Write the body as the value of a key
+      x-permission: [write KEY]
+      x-consistency: write
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
         - {name: ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: 'Time after which the key is deleted, unless it is written again.'}
@@ -371,6 +413,8 @@ paths:
       operationId: listLocks
       tags: [locks]
       summary: List the locks and elections in use
+      x-permission: [any user]
+      x-consistency: linearizable
       responses:
         "200":
           description: Success.
@@ -381,6 +425,8 @@ paths:
       operationId: getLock
       tags: [locks]
       summary: Read a lock, or wait until its holders change
+      x-permission: [read --lock NAME]
+      x-consistency: linearizable
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the lock. Write a slash as %2F.}
         - {name: since, in: query, schema: {type: integer, format: int64}, description: Revision of the previous response; wait for a change.}
@@ -397,6 +443,8 @@ paths:
       operationId: acquireLock
       tags: [locks]
       summary: Acquire a lock, or campaign in an election
+      x-permission: [readwrite --lock NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the lock. Write a slash as %2F.}
         - {name: ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Default 10 s.}
@@ -424,6 +472,8 @@ paths:
       operationId: releaseLock
       tags: [locks]
       summary: Release a lock, or stop waiting for it
+      x-permission: [readwrite --lock NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the lock. Write a slash as %2F.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID from the response that granted the lock.}
@@ -438,6 +488,8 @@ paths:
       operationId: renewLock
       tags: [locks]
       summary: Renew a lock
+      x-permission: [readwrite --lock NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the lock. Write a slash as %2F.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID from the response that granted the lock.}
@@ -457,6 +509,8 @@ paths:
       operationId: ls
       tags: [keys]
       summary: List one level of keys and folders
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
@@ -476,6 +530,8 @@ paths:
       operationId: listMachines
       tags: [services]
       summary: List the machines that run sync with --report
+      x-permission: [read --reports /FOLDER/]
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Only machines that follow a key with this prefix.}
       responses:
@@ -488,6 +544,8 @@ paths:
       operationId: getMember
       tags: [cluster]
       summary: Read the settings and last log lines of the member
+      x-permission: ['role system:monitor or system:backup']
+      x-consistency: diagnostic
       responses:
         "200":
           description: Success.
@@ -498,6 +556,8 @@ paths:
       operationId: getDescription
       tags: [cluster]
       summary: Read this description
+      x-permission: [none]
+      x-consistency: diagnostic
       responses:
         "200":
           description: Success.
@@ -508,6 +568,8 @@ paths:
       operationId: changePassword
       tags: [session]
       summary: Change your own password, which invalidates your tokens
+      x-permission: [any user]
+      x-consistency: write
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/PasswordChange'}}}
       responses:
@@ -520,6 +582,8 @@ paths:
       operationId: plan
       tags: [keys]
       summary: Compute the guarded transactions of a change, without executing them
+      x-permission: [any user]
+      x-consistency: linearizable
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/PlanRequest'}}}
       responses:
@@ -534,6 +598,8 @@ paths:
       operationId: listQueues
       tags: [queues]
       summary: List the queues
+      x-permission: [any user]
+      x-consistency: linearizable
       responses:
         "200":
           description: Success.
@@ -544,6 +610,8 @@ paths:
       operationId: deleteQueue
       tags: [queues]
       summary: Delete a queue with all its jobs
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
       responses:
@@ -558,6 +626,8 @@ paths:
       operationId: getQueue
       tags: [queues]
       summary: Read the statistics of a queue
+      x-permission: [read --queue NAME]
+      x-consistency: linearizable
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
       responses:
@@ -569,6 +639,8 @@ paths:
       operationId: enqueue
       tags: [queues]
       summary: Add a job
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: delay, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Time before the job can be taken.}
@@ -606,6 +678,8 @@ paths:
       operationId: listClaims
       tags: [queues]
       summary: List the claimed jobs
+      x-permission: [read --queue NAME]
+      x-consistency: linearizable
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: after, in: query, schema: {type: integer, format: int64}, description: The next field of the previous page.}
@@ -619,6 +693,8 @@ paths:
       operationId: acknowledge
       tags: [queues]
       summary: Acknowledge a job
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: receipt, in: path, required: true, schema: {type: string}, description: The Kvorum-Receipt header of the take response.}
@@ -633,6 +709,8 @@ paths:
       operationId: renewClaim
       tags: [queues]
       summary: Renew a claim
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: receipt, in: path, required: true, schema: {type: string}, description: The Kvorum-Receipt header of the take response.}
@@ -650,6 +728,8 @@ paths:
       operationId: releaseJob
       tags: [queues]
       summary: Release a job after a failure
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: receipt, in: path, required: true, schema: {type: string}, description: The Kvorum-Receipt header of the take response.}
@@ -669,6 +749,8 @@ paths:
       operationId: discardAll
       tags: [queues]
       summary: Delete all dead jobs
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
       responses:
@@ -680,6 +762,8 @@ paths:
       operationId: listDead
       tags: [queues]
       summary: List the dead jobs
+      x-permission: [read --queue NAME]
+      x-consistency: linearizable
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: after, in: query, schema: {type: integer, format: int64}, description: The next field of the previous page.}
@@ -693,6 +777,8 @@ paths:
       operationId: discard
       tags: [queues]
       summary: Delete a dead job
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
@@ -709,6 +795,8 @@ paths:
       operationId: getJob
       tags: [queues]
       summary: Read the payload of a job
+      x-permission: [read --queue NAME]
+      x-consistency: linearizable
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
@@ -725,6 +813,8 @@ paths:
       operationId: retryAll
       tags: [queues]
       summary: Retry all dead jobs
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
       responses:
@@ -737,6 +827,8 @@ paths:
       operationId: retry
       tags: [queues]
       summary: Retry a dead job
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
@@ -753,6 +845,8 @@ paths:
       operationId: take
       tags: [queues]
       summary: Claim the oldest waiting job
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: TTL of the claim; default 30 s.}
@@ -778,6 +872,8 @@ paths:
       operationId: listQuotas
       tags: [cluster]
       summary: List quotas with their usage, and suspended users
+      x-permission: [any user]
+      x-consistency: linearizable
       responses:
         "200":
           description: Success.
@@ -790,6 +886,8 @@ paths:
       operationId: deletePrefixQuota
       tags: [cluster]
       summary: Delete the quota of a prefix
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: The prefix.}
       responses:
@@ -801,6 +899,8 @@ paths:
       operationId: setPrefixQuota
       tags: [cluster]
       summary: Set the quota of a prefix
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: The prefix.}
         - {name: bytes, in: query, schema: {type: integer, format: int64}, description: The limit; 0 removes it.}
@@ -815,6 +915,8 @@ paths:
       operationId: deleteUserQuota
       tags: [cluster]
       summary: Delete the quota of a user
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
       responses:
@@ -826,6 +928,8 @@ paths:
       operationId: setUserQuota
       tags: [cluster]
       summary: Set the quota of a user
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
         - {name: leases, in: query, schema: {type: integer, format: int64}, description: The limit; 0 removes it.}
@@ -840,6 +944,8 @@ paths:
       operationId: rare
       tags: [keys]
       summary: List the last changes of keys that seldom change
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 100.'}
@@ -855,6 +961,8 @@ paths:
       operationId: listReleases
       tags: [releases]
       summary: List a folder's releases and its running rollout
+      x-permission: [read --releases /FOLDER/, read /FOLDER/ --prefix]
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
       responses:
@@ -869,6 +977,8 @@ paths:
       operationId: abortRollout
       tags: [releases]
       summary: Withdraw the candidate of the running rollout
+      x-permission: [readwrite --releases /FOLDER/, readwrite /FOLDER/ --prefix]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
       responses:
@@ -884,6 +994,8 @@ paths:
       operationId: approveStage
       tags: [releases]
       summary: Let the running rollout pass its manual stage
+      x-permission: [readwrite --releases /FOLDER/, readwrite /FOLDER/ --prefix]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: release, in: query, schema: {type: integer, format: int64}, description: Proceed only if this release is being rolled out.}
@@ -901,6 +1013,8 @@ paths:
       operationId: compareReleases
       tags: [releases]
       summary: Compare two releases
+      x-permission: [read --releases /FOLDER/, read /FOLDER/ --prefix]
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: from, in: query, schema: {type: integer, format: int64}, description: 'A release, or 0 for an empty folder. Default: the folder as it is.'}
@@ -920,6 +1034,8 @@ paths:
       operationId: releaseEdit
       tags: [releases]
       summary: Change one key with a release
+      x-permission: [readwrite --releases /FOLDER/, readwrite /FOLDER/ --prefix]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: stages, in: query, schema: {type: string}, description: 'Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded.'}
@@ -942,6 +1058,8 @@ paths:
       operationId: listReleaseFolders
       tags: [releases]
       summary: List the folders with releases
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Only folders that begin with this prefix.}
       responses:
@@ -956,6 +1074,8 @@ paths:
       operationId: getReleaseOwner
       tags: [releases]
       summary: Find the folder whose releases contain a key
+      x-permission: [write KEY]
+      x-consistency: local
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: A key that the caller may write.}
       responses:
@@ -970,6 +1090,8 @@ paths:
       operationId: rollBackRelease
       tags: [releases]
       summary: Publish an earlier release again
+      x-permission: [readwrite --releases /FOLDER/, readwrite /FOLDER/ --prefix]
+      x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: to, in: query, schema: {type: integer, format: int64}, description: 'The release to restore. Default: the previous one.'}
@@ -988,6 +1110,8 @@ paths:
       operationId: revision
       tags: [keys]
       summary: Find the revision at a time, or the time of a revision
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: at, in: query, schema: {type: string}, description: 'RFC 3339, or a duration before now.'}
         - {name: of, in: query, schema: {type: integer, format: int64}, description: A revision.}
@@ -1003,6 +1127,8 @@ paths:
       operationId: listRevocations
       tags: [cluster]
       summary: List revoked client certificates; the list is null if If-None-Match has its ETag
+      x-permission: [none]
+      x-consistency: linearizable
       responses:
         "200":
           description: Success.
@@ -1014,6 +1140,8 @@ paths:
       operationId: revokeCertificate
       tags: [cluster]
       summary: Revoke a client certificate by its hexadecimal serial number
+      x-permission: [role root]
+      x-consistency: write
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/CertificateRevocation'}}}
       responses:
@@ -1026,6 +1154,8 @@ paths:
       operationId: undoRevocation
       tags: [cluster]
       summary: Accept a revoked certificate again
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: serial, in: path, required: true, schema: {type: string}, description: Hexadecimal serial number.}
       responses:
@@ -1038,6 +1168,8 @@ paths:
       operationId: getSamples
       tags: [cluster]
       summary: Read the traffic and latencies of the last minutes
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: since, in: query, schema: {type: string, format: date-time}, description: The end field of the previous response.}
       responses:
@@ -1052,6 +1184,8 @@ paths:
       operationId: getScrub
       tags: [cluster]
       summary: Get the state of the last scrub on each member
+      x-permission: [role root]
+      x-consistency: local
       responses:
         "200":
           description: Success.
@@ -1063,6 +1197,8 @@ paths:
       operationId: startScrub
       tags: [cluster]
       summary: Start to remove deleted and compacted values from the files of all members
+      x-permission: [role root]
+      x-consistency: write
       responses:
         "200":
           description: Success.
@@ -1073,6 +1209,8 @@ paths:
       operationId: search
       tags: [keys]
       summary: Search names and values
+      x-permission: [any user]
+      x-consistency: local
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: text, in: query, required: true, schema: {type: string}, description: Text to find.}
@@ -1092,6 +1230,8 @@ paths:
       operationId: listServices
       tags: [services]
       summary: List the services
+      x-permission: [any user]
+      x-consistency: cached
       parameters:
         - {name: since, in: query, schema: {type: integer, format: int64}, description: Revision of the previous response; wait for a change.}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
@@ -1113,6 +1253,8 @@ paths:
       operationId: getService
       tags: [services]
       summary: List the instances of a service
+      x-permission: [read --service NAME]
+      x-consistency: cached
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: since, in: query, schema: {type: integer, format: int64}, description: Revision of the previous response; wait for a change.}
@@ -1136,6 +1278,8 @@ paths:
       operationId: deregister
       tags: [services]
       summary: Remove an instance
+      x-permission: [readwrite --service NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
@@ -1150,6 +1294,8 @@ paths:
       operationId: register
       tags: [services]
       summary: Register an instance, or send its heartbeat
+      x-permission: [readwrite --service NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
@@ -1175,6 +1321,8 @@ paths:
       operationId: undrain
       tags: [services]
       summary: Return a drained instance to traffic
+      x-permission: [readwrite --service NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
@@ -1189,6 +1337,8 @@ paths:
       operationId: drain
       tags: [services]
       summary: Take an instance out of traffic
+      x-permission: [readwrite --service NAME]
+      x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
@@ -1209,6 +1359,8 @@ paths:
       operationId: logout
       tags: [session]
       summary: End the session
+      x-permission: [none]
+      x-consistency: none
       responses:
         "200":
           description: Success.
@@ -1218,6 +1370,8 @@ paths:
       operationId: getSession
       tags: [session]
       summary: Read the user of the request
+      x-permission: [none]
+      x-consistency: diagnostic
       responses:
         "200":
           description: Success.
@@ -1227,6 +1381,8 @@ paths:
       operationId: login
       tags: [session]
       summary: Log in, and receive a token and a cookie
+      x-permission: [none]
+      x-consistency: linearizable
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Login'}}}
       responses:
@@ -1239,6 +1395,8 @@ paths:
       operationId: getSlow
       tags: [cluster]
       summary: List the slowest writes of the last hour
+      x-permission: [any user]
+      x-consistency: local
       responses:
         "200":
           description: Success.
@@ -1251,6 +1409,8 @@ paths:
       operationId: resume
       tags: [cluster]
       summary: Resume a user
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
         - {name: old_certificates, in: query, schema: {type: boolean}, description: Accept certificates from before a deletion. It needs a value.}
@@ -1263,6 +1423,8 @@ paths:
       operationId: suspend
       tags: [cluster]
       summary: Suspend a user
+      x-permission: [role root]
+      x-consistency: write
       parameters:
         - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
       responses:
@@ -1275,6 +1437,8 @@ paths:
       operationId: checkSyntax
       tags: [keys]
       summary: Check the syntax of a value
+      x-permission: [any user]
+      x-consistency: none
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/SyntaxRequest'}}}
       responses:
@@ -1289,6 +1453,8 @@ paths:
       operationId: dropTokenKeys
       tags: [cluster]
       summary: Reject the tokens of retired keys
+      x-permission: [role root]
+      x-consistency: write
       responses:
         "200":
           description: Success.
@@ -1299,6 +1465,8 @@ paths:
       operationId: retireTokenKeys
       tags: [cluster]
       summary: Sign new tokens with new keys
+      x-permission: [role root]
+      x-consistency: write
       responses:
         "200":
           description: Success.
@@ -1309,6 +1477,8 @@ paths:
       operationId: getTop
       tags: [cluster]
       summary: Read the usage of all members by client and by prefix
+      x-permission: ['role system:monitor or system:backup']
+      x-consistency: local
       parameters:
         - {name: seconds, in: query, schema: {type: integer, format: int64}, description: 'The period that the rates cover, from 1 to 60; default 5.'}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'The number of clients and of prefixes, from 1 to 250; default 100. Those with the largest share of any column are returned.'}

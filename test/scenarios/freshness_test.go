@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -115,7 +116,10 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 	}
 	var description struct {
 		Paths map[string]struct {
-			Get *struct{ Parameters []parameter }
+			Get *struct {
+				Parameters  []parameter
+				Consistency coord.Consistency `yaml:"x-consistency"`
+			}
 		}
 	}
 	must(t, yaml.Unmarshal(text, &description))
@@ -131,7 +135,14 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 		}
 		served := 0
 		for path, methods := range description.Paths {
-			if methods.Get == nil || aboutTheMember.MatchString(path) {
+			if methods.Get == nil {
+				continue
+			}
+			described, exempt := methods.Get.Consistency, aboutTheMember.MatchString(path)
+			if exempt != (described == coord.Diagnostic) {
+				t.Errorf("%s is described as %s", path, described)
+			}
+			if exempt {
 				continue
 			}
 			path = wildcard.ReplaceAllString(path, "1") + "?"
@@ -145,7 +156,12 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 			if _, marked := get(current, path); marked {
 				t.Errorf("%s is marked as stale at the leader", path)
 			}
-			if status, marked := get(stale, path); marked && status == http.StatusOK {
+			status, marked := get(stale, path)
+			// A cached route fails too if the member has no copy yet.
+			if fails := status >= http.StatusInternalServerError; described != coord.Cached && fails != (described == coord.Linearizable) {
+				t.Errorf("%s is described as %s, but has status %d without a quorum", path, described, status)
+			}
+			if marked && status == http.StatusOK {
 				served++
 			} else if !marked && status < http.StatusInternalServerError {
 				t.Errorf("%s has status %d, and is not marked as stale", path, status)

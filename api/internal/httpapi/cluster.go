@@ -47,7 +47,7 @@ func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
 		c.Backup = &health.Backup{Location: b.Location(), EverySeconds: b.Interval().Seconds()}
 	}
 	c.SetMembers(mon.ask())
-	if mon.gate.Auth.AllowNow(r.ctx, operator) == nil { // the findings name other users
+	if mon.gate.Auth.AllowNow(r.ctx, operator.check) == nil { // the findings name other users
 		c.AddClientCertificates()
 	}
 	c.Judge(time.Now())

@@ -25,7 +25,7 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 	}
 	var w health.Workload
 	w.Usage.BytesMax = max(0, mon.gate.Limits().QuotaBytes)
-	if operator(access) == nil {
+	if operator.check(access) == nil {
 		ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
 		defer cancel()
 		w.Usage = mon.topOf(ctx, health.UsageSeconds, usage.RowsMax).Usage()

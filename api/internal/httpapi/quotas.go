@@ -94,7 +94,7 @@ func (qs quotas) listQuotas(r *request) (*apiclient.Quotas, error) {
 
 // visibleQuotas returns all quotas to operators. Other users see their own, and those of prefixes that they may read.
 func (qs quotas) visibleQuotas(view *state.View, access state.Access) *apiclient.Quotas {
-	all := operator(access) == nil
+	all := operator.check(access) == nil
 	return qs.quotasOf(view, func(prefix string) bool {
 		span, _ := state.Span{End: []byte{0}}.Below(prefix)
 		return all || access.Read(span.Key, span.End) == nil

@@ -48,6 +48,7 @@ func (a *API) releaseRoutes() []route {
 			Route: coord.Route{
 				Pattern: "GET /api/v1/releases/owner", Name: "getReleaseOwner", Summary: "Find the folder whose releases contain a key",
 				Parameters: []coord.Parameter{coord.Text("key", "A key that the caller may write.").Required()},
+				Permission: "write KEY",
 			},
 			handler: handle(s.owner), right: anyUser, subject: aboutKey,
 		},
@@ -76,7 +77,7 @@ func (a *API) releaseRoutes() []route {
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/releases", Name: "listReleases", Summary: "List a folder's releases and its running rollout",
-				Parameters: []coord.Parameter{folder}, Needs: needs(grant.Read),
+				Parameters: []coord.Parameter{folder}, Needs: needs(grant.Read), Consistency: coord.Linearizable,
 			},
 			handler: withFolder(s, listReleases), right: anyUser,
 		},
@@ -88,6 +89,7 @@ func (a *API) releaseRoutes() []route {
 					coord.Integer("to", "As for from."),
 				},
 				Needs: needs(grant.Read), Statuses: map[int]string{200: "The differences.", 404: "There is no such release."},
+				Consistency: coord.Linearizable,
 			},
 			handler: withFolder(s, compareReleases), right: anyUser,
 		},

@@ -30,7 +30,7 @@ type request struct {
 // serve returns the function that passes the requests of a route through the gate.
 func (a *API) serve(row route) func(*coord.Request) (any, error) {
 	method := a.calls.Route(gate.Route{
-		Pattern: row.Pattern, Right: row.right, Reads: row.OnlyReads(), Diagnostic: row.Diagnostic,
+		Pattern: row.Pattern, Right: row.right.check, Reads: row.OnlyReads(), Diagnostic: row.Diagnostic,
 	})
 	return func(parsed *coord.Request) (any, error) {
 		// A public route treats a wrong password like an invalid token.

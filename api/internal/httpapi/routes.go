@@ -1,6 +1,8 @@
 package httpapi
 
 import (
+	"cmp"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
@@ -15,9 +17,9 @@ type route struct {
 	coord.Route
 	handler handler
 
-	// right is what every caller needs; the handler checks the permissions on keys. It is nil only if the route is
+	// right is what every caller needs; the handler checks the permissions on keys. It is zero only if the route is
 	// public.
-	right  func(state.Access) error
+	right  right
 	public bool
 
 	// subject returns the request of etcd's API that concerns the same keys or user. The gate admits, meters and
@@ -36,12 +38,18 @@ func handle[T any](serve func(*request) (T, error)) handler {
 	return handler{func(r *request) (any, error) { return serve(r) }, zero}
 }
 
+// A right is a check of the caller, and its name in the OpenAPI description.
+type right struct {
+	check func(state.Access) error
+	name  string
+}
+
 // The rights that routes require.
 var (
-	anyUser  = state.Access.User
-	operator = state.Access.Hash // the roles system:monitor and system:backup
-	backups  = state.Access.Backup
-	root     = state.Access.Root
+	anyUser  = right{state.Access.User, coord.AnyUser}
+	operator = right{state.Access.Hash, "role system:monitor or system:backup"}
+	backups  = right{state.Access.Backup, "role system:backup"}
+	root     = right{state.Access.Root, "role root"}
 )
 
 func aboutKey(r *request) proto.Message {
@@ -59,13 +67,15 @@ func aboutUser(r *request) proto.Message { return &pb.AuthUserGetRequest{Name: r
 func (a *API) Routes() (all []coord.Route) {
 	add := func(tag string, rows []route) {
 		for _, row := range rows {
-			if row.public == (row.right != nil) {
+			if row.public == (row.right.check != nil) {
 				panic("httpapi: " + row.Pattern + " must either require a right or be public")
 			}
 			r := row.Route
 			r.Serve, r.Returns, r.Tag = a.serve(row), row.handler.returns, tag
+			r.Permission = cmp.Or(r.Permission, row.right.name, coord.NoLogin)
 			if row.showsData() {
 				r.Headers = append(r.Headers, staleHeader)
+				r.Consistency = cmp.Or(r.Consistency, coord.Local)
 			}
 			if r.Body == nil {
 				r.Body = &coord.Body{} // released versions ignore any body, so it must not supply parameters
@@ -121,6 +131,7 @@ func (b browser) keyRoutes() []route {
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/history", Name: "history", Summary: "List the versions of a key",
+				Permission: "read KEY",
 				Parameters: []coord.Parameter{
 					coord.Text("key", "The key.").Required(), coord.Integer("before", "Only versions before this revision."),
 					limit, full,
@@ -172,7 +183,7 @@ func (b browser) documentRoutes() []route {
 	return []route{
 		{
 			Route: coord.Route{
-				Pattern: "POST /api/v1/document", Name: "parseDocument", Reads: true,
+				Pattern: "POST /api/v1/document", Name: "parseDocument", Reads: true, Consistency: coord.NoData,
 				Summary: "Convert a document to keys, without storing them",
 				Body: &coord.Body{
 					Type: apiclient.DocumentRequest{}, Example: `{"text": "…", "format": "yaml"}`, Lenient: true,
@@ -185,7 +196,7 @@ func (b browser) documentRoutes() []route {
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/syntax", Name: "checkSyntax", Reads: true, Summary: "Check the syntax of a value",
-				Body: body(apiclient.SyntaxRequest{}),
+				Body: body(apiclient.SyntaxRequest{}), Consistency: coord.NoData,
 			},
 			handler: handle(b.syntax), right: anyUser,
 		},
@@ -193,14 +204,14 @@ func (b browser) documentRoutes() []route {
 			Route: coord.Route{
 				Pattern: "POST /api/v1/plan", Name: "plan", Reads: true,
 				Summary: "Compute the guarded transactions of a change, without executing them",
-				Body:    body(apiclient.PlanRequest{}),
+				Body:    body(apiclient.PlanRequest{}), Consistency: coord.Linearizable,
 			},
 			handler: handle(b.plan), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/export", Name: "export", Reads: true, Summary: "Get a page of a folder as a document",
-				Body: body(apiclient.ExportRequest{}),
+				Body: body(apiclient.ExportRequest{}), Consistency: coord.Linearizable,
 			},
 			handler: handle(b.export), right: anyUser,
 		},
@@ -279,7 +290,7 @@ func (qs quotas) quotaRoutes() []route {
 	return []route{
 		{
 			Route: coord.Route{
-				Pattern: "GET /api/v1/quotas", Name: "listQuotas",
+				Pattern: "GET /api/v1/quotas", Name: "listQuotas", Consistency: coord.Linearizable,
 				Summary: "List quotas with their usage, and suspended users",
 			},
 			handler: handle(qs.listQuotas), right: anyUser,
@@ -429,7 +440,10 @@ func (ss sessions) sessionRoutes() []route {
 			handler: handle(ss.login), public: true,
 		},
 		{
-			Route:   coord.Route{Pattern: "DELETE /api/v1/session", Name: "logout", Reads: true, Summary: "End the session"},
+			Route: coord.Route{
+				Pattern: "DELETE /api/v1/session", Name: "logout", Reads: true, Summary: "End the session",
+				Consistency: coord.NoData,
+			},
 			handler: handle(ss.logout), public: true,
 		},
 		{

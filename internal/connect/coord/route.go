@@ -44,7 +44,28 @@ type Route struct {
 	Headers       []Parameter    // headers of a successful response
 	Statuses      map[int]string // the meaning of each status that is specific to the route
 	Details       any            // a value of the type of Error.Details, if its errors have any
+	Permission    string         // what a caller needs, if Needs is nil; by default AnyUser
+	Consistency   Consistency    // by default Linearizable, or Write if the route changes something
 }
+
+// Values of Route.Permission that are neither a role nor a grant.
+const (
+	NoLogin = "none"
+	AnyUser = "any user"
+)
+
+// Consistency says how current the response of a route is. docs/api.md explains the values.
+type Consistency string
+
+// The consistencies of routes.
+const (
+	Write        Consistency = "write"
+	Linearizable Consistency = "linearizable"
+	Local        Consistency = "local"      // read from the member's own state, and marked if that may be stale
+	Cached       Consistency = "cached"     // read from a copy that a watch updates, and marked likewise
+	Diagnostic   Consistency = "diagnostic" // describes the server, and is never marked
+	NoData       Consistency = "none"       // reads no stored data
+)
 
 // Method returns the HTTP method of the route.
 func (r *Route) Method() string {

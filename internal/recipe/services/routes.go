@@ -38,6 +38,7 @@ func (m *Module) Routes() []coord.Route {
 			Pattern: "GET /api/v1/services", Name: "listServices", Summary: "List the services",
 			Parameters: []coord.Parameter{coord.Since, coord.Wait, coord.Text("format", "json or prometheus."), tag},
 			Serve:      m.getServices, Returns: summaryList{}, Headers: listHeaders, Statuses: listStatuses,
+			Consistency: coord.Cached,
 		},
 		{
 			Pattern: "GET /api/v1/services/{name}", Name: "getService", Summary: "List the instances of a service",
@@ -46,6 +47,7 @@ func (m *Module) Routes() []coord.Route {
 				coord.Boolean("all", "Include instances that get no traffic."),
 			},
 			Serve: m.getService, Needs: reads, Returns: instanceList{}, Headers: listHeaders, Statuses: listStatuses,
+			Consistency: coord.Cached,
 		},
 		{
 			Pattern: "PUT " + instance, Name: "register", Summary: "Register an instance, or send its heartbeat",

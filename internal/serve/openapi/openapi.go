@@ -32,7 +32,7 @@ func WithDescription(routes []coord.Route) []coord.Route {
 		Serve: func(*coord.Request) (any, error) {
 			return coord.Response{Body: text(), ContentType: contentType}, nil
 		},
-		Diagnostic: true, Returns: description{},
+		Diagnostic: true, Returns: description{}, Permission: coord.NoLogin,
 	})
 	return all
 }
@@ -51,8 +51,10 @@ type operation struct {
 	ID          string   `yaml:"operationId"`
 	Tags        []string `yaml:",flow"`
 	Summary     string
-	Parameters  []parameter `yaml:",omitempty"`
-	RequestBody object      `yaml:"requestBody,omitempty"`
+	Permission  []string          `yaml:"x-permission,flow"`
+	Consistency coord.Consistency `yaml:"x-consistency"`
+	Parameters  []parameter       `yaml:",omitempty"`
+	RequestBody object            `yaml:"requestBody,omitempty"`
 	Responses   map[string]any
 }
 
@@ -119,6 +121,7 @@ func describe(routes []coord.Route) []byte {
 func operationOf(types *schemas, r *coord.Route) operation {
 	o := operation{
 		ID: r.Name, Tags: []string{r.Tag}, Summary: r.Summary,
+		Permission: permissionsOf(r), Consistency: consistencyOf(r),
 		Responses: map[string]any{"default": object{"$ref": "#/components/responses/Error"}},
 	}
 	for _, p := range r.Parameters {
