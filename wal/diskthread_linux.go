@@ -1,4 +1,4 @@
-//go:build linux && (amd64 || arm64) && !race
+//go:build linux && (amd64 || arm64) && !race && !go1.27
 
 package wal
 
@@ -21,6 +21,9 @@ import (
 //
 // io_uring would do the same in the kernel, but container runtimes forbid it by default, and Linux AIO can block in
 // io_submit.
+//
+// The thread depends on details of the runtime that no Go release promises to keep, so the build constraint admits only
+// the versions with which it was tested. docs/publishing.md says how to admit another.
 type diskThread struct {
 	requests [2]int     // The two ends of a blocking pipe.
 	done     *wake.Bell // It rings after each job.

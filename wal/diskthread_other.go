@@ -1,9 +1,9 @@
-//go:build !linux || !(amd64 || arm64) || race
+//go:build !linux || !(amd64 || arm64) || race || go1.27
 
 package wal
 
-// diskThread is not available on this system. Race builds do not use it either: their coverage counters call the race
-// detector, which crashes on a thread that has no processor.
+// diskThread is not available on this system, or with this version of Go. Race builds do not use it either: their
+// coverage counters call the race detector, which crashes on a thread that has no processor.
 type diskThread struct{}
 
 func startDiskThread() *diskThread { return nil }
