@@ -1,4 +1,5 @@
-# Everything requires only Go, except browser, compat, helm, kubernetes, lint, monitoring and vm, which print what they need.
+# Everything requires only Go, except browser, compat, helm, kubernetes, lint, monitoring and vm, which print what they need, and
+# release-upload.
 
 # The one build configuration: that of the README, the tests, the benchmarks and the packages.
 export CGO_ENABLED := 0
@@ -17,6 +18,9 @@ VM       ?= .
 KUBE     ?= bin/kube/bin
 FULL     ?= busy waiting computing
 
+# Packages are built with the tested Go, so that a commit always yields the same bytes. Go downloads it unless it is installed.
+PACKAGE = GOTOOLCHAIN=go$(shell cat .go-version) $(GO) run -C tools ./release -out ../dist $(if $(PLATFORMS),-platforms $(PLATFORMS))
+
 # The race detector covers every package with tests, except these:
 #   - test, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
 #   - ctl, ctl/internal/bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
@@ -24,12 +28,12 @@ FULL     ?= busy waiting computing
 #   - internal/testenv checks the signals that children inherit, and the C library reserves one of them.
 #   - The others have no concurrency.
 RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|ctl/internal/bench|kvorumtest|archive|internal/testenv|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
-RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE '/kvorum/kvorum/($(RACE_EXCLUDED))$$')
+RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
 
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
 RACE = -race -tags invariants,pebblegozstd $(RACE_PACKAGES)
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce vm
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce release release-upload rename vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -47,7 +51,7 @@ vet: bin/staticcheck ## format, vet and staticcheck
 	bin/staticcheck ./...
 
 tools-test:
-	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./fulltier ./release
+	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./fulltier ./release ./rename
 
 bin/staticcheck: tools/go.mod
 	$(GO) build -C tools -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
@@ -108,7 +112,23 @@ lint: .ci/lint/node_modules ## ESLint and the TypeScript compiler for the web co
 	@touch $@
 
 packages: ## what operators install, in dist: make packages PLATFORMS=linux/amd64,linux/arm64
-	$(GO) run -C tools ./release -out ../dist $(if $(VERSION),-version $(VERSION)) $(if $(PLATFORMS),-platforms $(PLATFORMS))
+	$(PACKAGE) $(if $(VERSION),-version $(VERSION))
+
+release: ## the packages of a tagged commit, with a chart that names IMAGE: make release TAG=v1.2.3 IMAGE=registry.example.com/kvorum
+	$(PACKAGE) -publish -version '$(TAG)' -image '$(IMAGE)'
+	cd dist && sha256sum --check --quiet SHA256SUMS
+
+# The release comes last, so that its chart never names an image that is missing.
+release-upload: ## publishes what "release" has built, with the same variables; needs skopeo and gh, both logged in
+	cd dist && sha256sum --check --quiet SHA256SUMS
+	for tag in '$(TAG)' '$(TAG)-kubeadm'; do \
+		skopeo copy --all "oci-archive:dist/kvorum-$(TAG).images.tar:$$tag" "docker://$(IMAGE):$$tag" || exit 1; \
+	done
+	gh release create '$(TAG)' --verify-tag --title '$(TAG)' --notes 'CHANGELOG.md lists the changes. The image is $(IMAGE):$(TAG).' dist/*
+
+rename: ## gives the Go module another path, also in generated code and documents: make rename MODULE=example.com/team/kvorum
+	$(GO) run -C tools ./rename .. '$(MODULE)'
+	$(MAKE) --no-print-directory proto
 
 packages-test: PLATFORMS = linux/$(shell $(GO) env GOHOSTARCH)
 packages-test: packages ## use the packages as an operator does, in a container that boots systemd; needs root on Debian or Ubuntu

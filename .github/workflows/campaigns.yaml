@@ -30,13 +30,13 @@ jobs:
           - make world SEED=0 RUNS=1000
           - make race SHORT=
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the tests build earlier releases
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: .go-version
           cache: false # the campaigns run as root, with another cache
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -47,3 +47,24 @@ jobs:
         run: |
           sudo git config --global --add safe.directory '*'
           sudo env "PATH=$PATH" bash -c "$COMMAND"
+
+  # Only this job uses another Go than the tested one. docs/publishing.md says what to do with its result.
+  newest-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the tests build earlier releases
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false # the tests run as root, with another cache
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Run the quick and full tiers
+        run: |
+          sudo git config --global --add safe.directory '*'
+          sudo env "PATH=$PATH" CI=true .ci/run tests full

@@ -4,6 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call: # by release.yaml
   schedule:
     - cron: "17 4 * * 1" # vulnerabilities are published without a commit
 
@@ -15,13 +16,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the tests build earlier releases
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: .go-version
           cache: false # the checks run as root, with another cache
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -35,10 +36,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: .go-version
       - run: CGO_ENABLED=0 go run golang.org/x/vuln/cmd/govulncheck@latest ./...

@@ -6,16 +6,20 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/match"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/partial"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"golang.org/x/crypto/x509roots/fallback/bundle"
@@ -23,6 +27,19 @@ import (
 
 // imageUser runs the program unless the container says otherwise.
 const imageUser = 65532
+
+// tagAnnotation names an image within an OCI archive.
+const tagAnnotation = "org.opencontainers.image.ref.name"
+
+// A variant is one of the images that writeImage describes.
+type variant struct{ tag, user string }
+
+func variantsOf(r revision) []variant {
+	return []variant{{r.imageTag(), "65532:65532"}, {r.imageTag() + "-kubeadm", "0:0"}}
+}
+
+// layoutOf returns the directory in which writeImage leaves the images of a tree.
+func layoutOf(tree string) string { return tree + ".image" }
 
 // writeImage writes a file with two images, which contain the binary, its links and the certificates of public
 // authorities. They differ in the user: kubeadm gives the data directory to root, and names no user. The file is both an OCI
@@ -37,21 +54,20 @@ func writeImage(name, tree, arch string, r revision) error {
 	if err != nil {
 		return err
 	}
-	dir := tree + ".image"
+	dir := layoutOf(tree)
 	path, err := layout.Write(dir, empty.Index)
 	if err != nil {
 		return err
 	}
-	tag := strings.ReplaceAll(r.version, "+", "-")
 	var loaded []dockerImage
-	for _, variant := range []struct{ tag, user string }{{tag, "65532:65532"}, {tag + "-kubeadm", "0:0"}} {
+	for _, variant := range variantsOf(r) {
 		image, err := newImage(layer, arch, variant.user, r)
 		if err != nil {
 			return err
 		}
 		if err := path.AppendImage(image, layout.WithAnnotations(map[string]string{
-			"org.opencontainers.image.ref.name": variant.tag,
-			"io.containerd.image.name":          "docker.io/library/kvorum:" + variant.tag,
+			tagAnnotation:              variant.tag,
+			"io.containerd.image.name": "docker.io/library/kvorum:" + variant.tag,
 		})); err != nil {
 			return err
 		}
@@ -68,13 +84,60 @@ func writeImage(name, tree, arch string, r revision) error {
 	if err := os.WriteFile(filepath.Join(dir, "manifest.json"), text, 0o644); err != nil {
 		return err
 	}
+	return writeLayout(name, dir, r.time)
+}
+
+// writeImageIndex writes an OCI archive for a registry, in which each tag stands for the images of all architectures. trees maps
+// each architecture to a tree that was passed to writeImage.
+func writeImageIndex(name, work string, trees map[string]string, r revision) error {
+	dir := filepath.Join(work, "images")
+	path, err := layout.Write(dir, empty.Index)
+	if err != nil {
+		return err
+	}
+	for _, variant := range variantsOf(r) {
+		var index v1.ImageIndex = empty.Index
+		for _, arch := range slices.Sorted(maps.Keys(trees)) {
+			image, err := findImage(layoutOf(trees[arch]), variant.tag)
+			if err != nil {
+				return err
+			}
+			index = mutate.AppendManifests(index, mutate.IndexAddendum{
+				Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+			})
+		}
+		if err := path.AppendIndex(index, layout.WithAnnotations(map[string]string{tagAnnotation: variant.tag})); err != nil {
+			return err
+		}
+	}
+	return writeLayout(name, dir, r.time)
+}
+
+// findImage returns the image with a tag from the directory of an OCI layout.
+func findImage(dir, tag string) (v1.Image, error) {
+	index, err := layout.ImageIndexFromPath(dir)
+	if err != nil {
+		return nil, err
+	}
+	found, err := partial.FindImages(index, match.Annotation(tagAnnotation, tag))
+	if err != nil {
+		return nil, err
+	}
+	if len(found) != 1 {
+		return nil, fmt.Errorf("%s has %d images with the tag %s", dir, len(found), tag)
+	}
+	return found[0], nil
+}
+
+// writeLayout writes the directory of an OCI layout as an archive.
+func writeLayout(name, dir string, date time.Time) error {
 	file, err := os.Create(name)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 	t := tar.NewWriter(file)
-	if err := errors.Join(addTree(t, dir, "", r.time), t.Close()); err != nil {
+	if err := errors.Join(addTree(t, dir, "", date), t.Close()); err != nil {
 		return err
 	}
 	return file.Close()

@@ -1,5 +1,5 @@
-// Release builds what operators install: archives, packages for Debian and for systems with RPM, and images for
-// containers. Two builds of the same commit are equal if the version of Go is the same.
+// Release builds what operators install: archives, packages for Debian and for systems with RPM, images for
+// containers, and the Helm chart. Two builds of the same commit are equal if the version of Go is the same.
 //
 //	go run -C tools ./release -out ../dist
 package main
@@ -18,14 +18,23 @@ func main() {
 	out := flag.String("out", "../dist", "folder for the packages; its content is replaced")
 	version := flag.String("version", "", "such as v1.2.3; by default the version in the source")
 	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64", "what to build for")
+	image := flag.String("image", "", "the repository of the image that the chart uses by default, such as registry.example.com/kvorum")
+	publish := flag.Bool("publish", false, "fail unless the source is ready to be published as -version")
 	flag.Parse()
-	if err := release("..", *out, *version, strings.Split(*platforms, ",")); err != nil {
+	var err error
+	if *publish {
+		err = checkPublishable("..", *version, *image)
+	}
+	if err == nil {
+		err = release("..", *out, *version, *image, strings.Split(*platforms, ","))
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "release:", err)
 		os.Exit(1)
 	}
 }
 
-func release(source, out, version string, platforms []string) error {
+func release(source, out, version, image string, platforms []string) error {
 	r, err := readRevision(source, version)
 	if err != nil {
 		return err
@@ -46,6 +55,7 @@ func release(source, out, version string, platforms []string) error {
 	if err := b.writeShare(filepath.Join(work, "host")); err != nil {
 		return err
 	}
+	images := map[string]string{} // the tree of each architecture
 	for _, platform := range platforms {
 		system, arch, _ := strings.Cut(platform, "/")
 		name := fmt.Sprintf("kvorum-%s-%s-%s", r.version, system, arch)
@@ -56,12 +66,21 @@ func release(source, out, version string, platforms []string) error {
 		}
 		err := errors.Join(writeArchive(file+".tar.gz", tree, r.time), writeBill(file+".cdx.json", tree, r.version))
 		if system == "linux" {
+			images[arch] = tree
 			err = errors.Join(err, writePackages(out, tree, source, arch, r), writeImage(file+".image.tar", tree, arch, r),
 				b.writeEtcdArchive(out, tree, arch))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
+	}
+	if len(images) > 0 {
+		if err := writeImageIndex(filepath.Join(out, "kvorum-"+r.version+".images.tar"), work, images, r); err != nil {
+			return fmt.Errorf("image for all architectures: %w", err)
+		}
+	}
+	if err := writeChart(out, source, work, image, r); err != nil {
+		return fmt.Errorf("chart: %w", err)
 	}
 	return writeChecksums(out)
 }

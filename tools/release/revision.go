@@ -21,6 +21,9 @@ type revision struct {
 	time    time.Time // of the commit; all files have it
 }
 
+// imageTag returns the version as the tag of an image, which cannot contain a plus sign.
+func (r revision) imageTag() string { return strings.ReplaceAll(r.version, "+", "-") }
+
 var releaseConstant = regexp.MustCompile(`(?m)^const Release = "(.*)"$`)
 
 // readRevision reads the last commit. The default version is the one in the source.
@@ -37,12 +40,8 @@ func readRevision(source, version string) (revision, error) {
 		}
 		version = string(match[1])
 	}
-	git := func(args ...string) (string, error) {
-		out, err := exec.Command("git", append([]string{"-C", source}, args...)...).Output()
-		return strings.TrimSpace(string(out)), err
-	}
 	r := revision{version: version}
-	log, err := git("log", "-1", "--format=%H %ct")
+	log, err := git(source, "log", "-1", "--format=%H %ct")
 	commit, date, _ := strings.Cut(log, " ")
 	if err != nil {
 		// The source comes from an archive.
@@ -60,4 +59,10 @@ func readRevision(source, version string) (revision, error) {
 		return r, fmt.Errorf("invalid version %q: must be like v1.2.3 or v1.2.3-rc.1", r.version)
 	}
 	return r, nil
+}
+
+// git runs a command in a checkout, and returns its output.
+func git(source string, args ...string) (string, error) {
+	out, err := exec.Command("git", append([]string{"-C", source}, args...)...).Output()
+	return strings.TrimSpace(string(out)), err
 }

@@ -1,0 +1,41 @@
+# Publishes a tag to the releases and the container registry of this repository. See docs/publishing.md.
+# This workflow has never run.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+jobs:
+  checks:
+    uses: ./.github/workflows/ci.yaml
+
+  publish:
+    needs: checks
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    permissions:
+      contents: write # the release
+      packages: write # the image
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # with the tags
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: .go-version
+          cache: false # nothing from another run enters a release
+      - name: Name the image
+        run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV" # the name must be in lower case
+      - name: Build the packages, the image and the chart
+        run: make release TAG="$GITHUB_REF_NAME" IMAGE="$IMAGE"
+      - name: Upload them
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          make release-upload TAG="$GITHUB_REF_NAME" IMAGE="$IMAGE"
