@@ -51,6 +51,7 @@ func TestEarlier(t *testing.T) {
 			}
 			test := exec.CommandContext(t.Context(), "go", "test", "-C", dir, "-count=1", "-vet=off", "-skip="+left, "./test/compat")
 			test.Env = append(os.Environ(), process.Env+"="+process.Binary(t))
+			program.UseGoOf(test, dir)
 			out, err := test.CombinedOutput()
 			found := differences(string(out))
 			if err != nil && len(found) == 0 {

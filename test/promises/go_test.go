@@ -19,8 +19,6 @@ import (
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 
-const module = "github.com/kvorum/kvorum"
-
 // comparableSuffix follows the name of a struct that programs can compare with ==, or use as the key of a map.
 const comparableSuffix = ".(comparable)"
 
@@ -58,6 +56,8 @@ func (a *api) newMethods(released map[string]string) (added []string) {
 // An api maps the exported names to their types. Names begin with the import path, and the
 // names of fields and methods with that of their type.
 type api struct {
+	module string // its path, which the names have as "kvorum", so that they outlast a renaming
+
 	types map[string]string
 
 	// A type may have several names: those in defined, whose values are the name at its
@@ -124,6 +124,7 @@ func (a *api) same(old, now string) bool {
 // exported returns the names that the packages of a version export.
 func exported(t *testing.T, s subject) *api {
 	t.Helper()
+	module := program.Module(t, s.source)
 	cmd := program.Go(t.Context(), s.source,
 		"list", "-buildvcs=false", "-export", "-deps", "-json=ImportPath,Name,Export,Dir", module+"/...")
 	cmd.Stderr = os.Stderr
@@ -148,7 +149,7 @@ func exported(t *testing.T, s subject) *api {
 		}
 	}
 	imports := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
-	a := &api{types: map[string]string{}, defined: map[string]string{}, public: map[string]string{}}
+	a := &api{module: module, types: map[string]string{}, defined: map[string]string{}, public: map[string]string{}}
 	for _, path := range paths {
 		p, err := imports.Import(path)
 		if err != nil {
@@ -156,7 +157,7 @@ func exported(t *testing.T, s subject) *api {
 		}
 		for _, name := range p.Scope().Names() {
 			if object := p.Scope().Lookup(name); object.Exported() {
-				a.add(nameOf(object), object)
+				a.add(a.nameOf(object), object)
 			}
 		}
 	}
@@ -164,21 +165,29 @@ func exported(t *testing.T, s subject) *api {
 }
 
 // nameOf returns the import path and name of an object. It leaves out where our module is.
-func nameOf(o types.Object) string {
+func (a *api) nameOf(o types.Object) string {
 	if o.Pkg() == nil {
 		return o.Name()
 	}
-	return strings.TrimPrefix(o.Pkg().Path(), "github.com/kvorum/") + "." + o.Name()
+	return a.pathOf(o.Pkg()) + "." + o.Name()
+}
+
+// pathOf returns the import path of a package, with "kvorum" in place of our module's path.
+func (a *api) pathOf(p *types.Package) string {
+	if rest, ok := strings.CutPrefix(p.Path(), a.module); ok {
+		return "kvorum" + rest
+	}
+	return p.Path()
 }
 
 func (a *api) add(name string, object types.Object) {
 	switch o := object.(type) {
 	case *types.Const:
-		a.types[name] = "const " + typeString(o.Type())
+		a.types[name] = "const " + a.typeString(o.Type())
 	case *types.Var:
-		a.types[name] = "var " + typeString(o.Type())
+		a.types[name] = "var " + a.typeString(o.Type())
 	case *types.Func:
-		a.types[name] = typeString(o.Type())
+		a.types[name] = a.typeString(o.Type())
 	case *types.TypeName:
 		a.addType(name, o.Type())
 	}
@@ -189,11 +198,11 @@ func (a *api) add(name string, object types.Object) {
 func (a *api) addType(name string, typ types.Type) {
 	typ = types.Unalias(typ)
 	named, ok := typ.(*types.Named)
-	if !ok || named.Obj().Pkg() == nil || !strings.HasPrefix(named.Obj().Pkg().Path(), module) {
-		a.types[name] = "type " + typeString(typ)
+	if !ok || named.Obj().Pkg() == nil || !strings.HasPrefix(named.Obj().Pkg().Path(), a.module) {
+		a.types[name] = "type " + a.typeString(typ)
 		return
 	}
-	defined := nameOf(named.Obj())
+	defined := a.nameOf(named.Obj())
 	a.defined[name], a.public[defined] = defined, cmp.Or(a.public[defined], name)
 	switch u := named.Underlying().(type) {
 	case *types.Struct:
@@ -203,13 +212,13 @@ func (a *api) addType(name string, typ types.Type) {
 		}
 		for field := range u.Fields() {
 			if field.Exported() {
-				a.types[name+"."+field.Name()] = typeString(field.Type())
+				a.types[name+"."+field.Name()] = a.typeString(field.Type())
 			}
 		}
 	case *types.Interface:
 		a.types[name] = "type interface"
 	default:
-		a.types[name] = "type " + typeString(u)
+		a.types[name] = "type " + a.typeString(u)
 	}
 	var receiver types.Type = named
 	if !types.IsInterface(named) {
@@ -217,7 +226,7 @@ func (a *api) addType(name string, typ types.Type) {
 	}
 	for method := range types.NewMethodSet(receiver).Methods() {
 		if method.Obj().Exported() {
-			a.types[name+"."+method.Obj().Name()] = typeString(method.Type())
+			a.types[name+"."+method.Obj().Name()] = a.typeString(method.Type())
 		} else if types.IsInterface(named) {
 			a.types[name+".(unexported)"] = "method"
 		}
@@ -225,11 +234,11 @@ func (a *api) addType(name string, typ types.Type) {
 }
 
 // typeString returns a type without the names of parameters.
-func typeString(t types.Type) string {
+func (a *api) typeString(t types.Type) string {
 	list := func(tuple *types.Tuple, variadic bool) string {
 		var all []string
 		for v := range tuple.Variables() {
-			all = append(all, typeString(v.Type()))
+			all = append(all, a.typeString(v.Type()))
 		}
 		if variadic {
 			all[len(all)-1] = "..." + strings.TrimPrefix(all[len(all)-1], "[]")
@@ -238,31 +247,31 @@ func typeString(t types.Type) string {
 	}
 	switch t := types.Unalias(t).(type) {
 	case *types.Pointer:
-		return "*" + typeString(t.Elem())
+		return "*" + a.typeString(t.Elem())
 	case *types.Slice:
-		return "[]" + typeString(t.Elem())
+		return "[]" + a.typeString(t.Elem())
 	case *types.Map:
-		return "map[" + typeString(t.Key()) + "]" + typeString(t.Elem())
+		return "map[" + a.typeString(t.Key()) + "]" + a.typeString(t.Elem())
 	case *types.Signature:
 		text := "func" + list(t.Params(), t.Variadic())
 		switch t.Results().Len() {
 		case 0:
 			return text
 		case 1:
-			return text + " " + typeString(t.Results().At(0).Type())
+			return text + " " + a.typeString(t.Results().At(0).Type())
 		}
 		return text + " " + list(t.Results(), false)
 	case *types.Named:
-		name := nameOf(t.Obj())
+		name := a.nameOf(t.Obj())
 		if strings.Contains(name, "/internal/") {
 			return name // programs know it by an alias, which has no type arguments
 		}
 		for i := range t.TypeArgs().Len() {
-			name += "[" + typeString(t.TypeArgs().At(i)) + "]"
+			name += "[" + a.typeString(t.TypeArgs().At(i)) + "]"
 		}
 		return name
 	default:
-		return types.TypeString(t, func(p *types.Package) string { return strings.TrimPrefix(p.Path(), "github.com/kvorum/") })
+		return types.TypeString(t, a.pathOf)
 	}
 }
 

@@ -34,10 +34,14 @@ func CommitOf(version string) string {
 	return Releases[slices.IndexFunc(Releases, func(r Release) bool { return r.Version == version })].Commit
 }
 
-// Go returns a go command that runs in dir, with the build configuration of the packages: without cgo.
+// Go returns a go command that runs in dir, with the build configuration of the packages: without cgo. In a
+// directory from Source, it uses the Go that the commit needs.
 func Go(ctx context.Context, dir string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir, cmd.Env = dir, append(testenv.CallerEnviron(), "CGO_ENABLED=0")
+	if filepath.Base(filepath.Dir(dir)) == cacheName {
+		UseGoOf(cmd, dir)
+	}
 	return cmd
 }
 
