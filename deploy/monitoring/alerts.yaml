@@ -1,5 +1,5 @@
 # Alerting rules for Prometheus. The job of the members must contain "kvorum" or "etcd".
-# docs/monitoring.md describes how to install them, and each alert. runbook_url names the copy that the packages install.
+# docs/monitoring.md describes how to install them, and the remedies. runbook_url names the copy that the packages install.
 # findings lists the IDs with which "kvorum doctor" reports the same problem.
 groups:
   - name: kvorum

@@ -40,21 +40,35 @@ func TestOpenAPI(t *testing.T) {
 
 var wildcard = regexp.MustCompile(`\{\w+\}`)
 
-// checkRowsAreComplete finds the routes whose rows omit a part of their description.
-func checkRowsAreComplete(t *testing.T, text []byte) {
+// An operation is the description of one route.
+type operation struct {
+	ID          string `yaml:"operationId"`
+	Summary     string
+	Tags        []string
+	Permission  []string `yaml:"x-permission"`
+	Consistency string   `yaml:"x-consistency"`
+	Parameters  []struct {
+		Name, In, Description string
+		Required              bool
+	}
+}
+
+// operationsOf returns the operations of an OpenAPI description by path and method.
+func operationsOf(t *testing.T, text []byte) map[string]map[string]operation {
+	t.Helper()
 	var description struct {
-		Paths map[string]map[string]struct {
-			ID         string `yaml:"operationId"`
-			Summary    string
-			Tags       []string
-			Parameters []struct{ Name, In, Description string }
-		}
+		Paths map[string]map[string]operation
 	}
 	if err := yaml.Unmarshal(text, &description); err != nil {
 		t.Fatal(err)
 	}
+	return description.Paths
+}
+
+// checkRowsAreComplete finds the routes whose rows omit a part of their description.
+func checkRowsAreComplete(t *testing.T, text []byte) {
 	names := map[string]bool{"": true}
-	for path, operations := range description.Paths {
+	for path, operations := range operationsOf(t, text) {
 		for method, o := range operations {
 			route := strings.ToUpper(method) + " " + path
 			if names[o.ID] || o.Summary == "" || slices.Contains(o.Tags, "") {

@@ -31,6 +31,11 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	r.expect(t, r.env, step{command: "kvorum get --prefix /", prints: "/config/colour blue /other 1"}, false)
 	r.run(t, `test -z "$(kvorum get /config/added)"`)
 
+	// A reader without a password gives the temporary server one, which the cluster does not get.
+	_, remedy, _ := strings.Cut(read(t, "../../docs/backup.md"), "# If you have no password\n")
+	reset := steps(remedy)[0].command
+	r.run(t, `KVORUM_PASSWORD=$(`+reset+`) kvorum --endpoints http://127.0.0.1:23791 export /config/ && kvorum get /other`)
+
 	// The command prints the steps of the manual, and never replaces existing data.
 	r.work = t.TempDir()
 	const restore = "kvorum restore --prefix /config/ --data-dir scratch"

@@ -48,7 +48,7 @@ var notRun = []omission{
 	{"CGO_ENABLED=0 go", "the test has built the program"},
 	{"helm", "needs Kubernetes; make helm tests the chart"},
 	{"git", "needs the public repository"},
-	{"GOTOOLCHAIN=", "make packages-reproduce builds the packages twice"},
+	{"make", "takes minutes; make packages-reproduce builds the packages twice, and the tools have tests"},
 	{"diff dist", "make packages-reproduce builds the packages twice"},
 	{"sha256sum", "needs the packages, or the name of a backup"},
 	{"zstd", "needs the name of a backup"},

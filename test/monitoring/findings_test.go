@@ -78,7 +78,7 @@ func TestAlerts_CoverTheUrgentFindings(t *testing.T) {
 			covered[id] = r.Alert
 		}
 	}
-	text, err := os.ReadFile(docs)
+	text, err := os.ReadFile(referenceFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestAlerts_CoverTheUrgentFindings(t *testing.T) {
 	findings := findingsInSource(t)
 	for id, urgent := range findings {
 		if urgent && covered[id] == "" {
-			t.Errorf("%s may be urgent: add it to the findings of an alert, or give the reason in docs/monitoring.md", id)
+			t.Errorf("%s may be urgent: add it to the findings of an alert, or give the reason in docs/monitoring-reference.md", id)
 		}
 	}
 	for id, where := range covered {

@@ -32,7 +32,8 @@ import (
 const (
 	dashboardFile = "../../deploy/monitoring/dashboard.json"
 	alertsFile    = "../../deploy/monitoring/alerts.yaml"
-	docs          = "../../docs/monitoring.md"
+	guideFile     = "../../docs/monitoring.md"
+	referenceFile = "../../docs/monitoring-reference.md"
 )
 
 var promQL = parser.NewParser(parser.Options{})
@@ -205,7 +206,11 @@ func scrape(t *testing.T, url string, exported map[string][]string) {
 
 // TestAlerts_HaveRemedies checks that each alert says what to do, and links to a heading that exists.
 func TestAlerts_HaveRemedies(t *testing.T) {
-	text, err := os.ReadFile(docs)
+	text, err := os.ReadFile(guideFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reference, err := os.ReadFile(referenceFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,8 +229,8 @@ func TestAlerts_HaveRemedies(t *testing.T) {
 		if r.Annotations["summary"] == "" || r.Annotations["description"] == "" || r.Labels["severity"] == "" {
 			t.Errorf("%s has no summary, description or severity", r.Alert)
 		}
-		if !strings.Contains(string(text), "`"+r.Alert+"`") {
-			t.Errorf("docs/monitoring.md does not describe %s", r.Alert)
+		if !strings.Contains(string(reference), "`"+r.Alert+"`") {
+			t.Errorf("docs/monitoring-reference.md does not describe %s", r.Alert)
 		}
 	}
 }
