@@ -15,6 +15,7 @@ type situation struct {
 	fleet     pace.Clients
 	endpoints int
 	period    time.Duration // the shortest time between two renewals of a lease, at most a third of its TTL; 0 without leases
+	allowance time.Duration // see heartbeat.Budget.Allowance
 	age       time.Duration // of the pool
 	hasHeard  bool          // an endpoint has responded
 }
@@ -43,6 +44,7 @@ func timingOf(s situation) timing {
 		// A member is probed at the latest when half of a TTL has passed, which leaves time to renew the lease at another.
 		t.slack = min(t.slack, max(s.period*3/2-probeInterval, 0))
 	}
+	t.slack += s.allowance // a member that has just been slow is more likely to be busy than to have failed
 	t.fresh, t.idle = time.Second+t.slack, probeInterval+t.slack
 	if s.fleet.IsLarge() {
 		t.longWait = idleInterval
@@ -56,7 +58,7 @@ func timingOf(s situation) timing {
 		// know the size of the fleet, so its budget would not restrain it. It waits for its first requests and connections.
 		t.recheck, t.opensSpares = probeTimeout, false
 	default:
-		t.recheck = s.fleet.Slack() // the other endpoints are a better remedy
+		t.recheck = s.fleet.Slack() + s.allowance // the other endpoints are a better remedy
 	}
 	return t
 }
@@ -72,7 +74,8 @@ func (t timing) slackOf(c *call) time.Duration {
 func (p *Pool) timingLocked() timing {
 	return timingOf(situation{
 		fleet: p.budget.Clients(), endpoints: len(p.mu.endpoints), period: p.mu.period, age: time.Since(p.created),
-		hasHeard: slices.ContainsFunc(p.mu.endpoints, func(e *Endpoint) bool { return !e.heard.IsZero() }),
+		allowance: p.budget.Allowance(),
+		hasHeard:  slices.ContainsFunc(p.mu.endpoints, func(e *Endpoint) bool { return !e.heard.IsZero() }),
 	})
 }
 
