@@ -25,7 +25,7 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	}
 	s := &e.spare
 	if s.due.IsZero() {
-		s.due, s.pause = failed.began.Add(spareDelay), spareDelay/4
+		s.due, s.pause = failed.began.Add(p.timingLocked().firstSpare), spareDelay/4
 	}
 	if s.trying || !p.timingLocked().opensSpares || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
 		return

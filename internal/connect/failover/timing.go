@@ -29,6 +29,7 @@ type timing struct {
 	recheck  time.Duration // added to the time after which a probe sends its second health check
 	reuse    time.Duration // how long the pool uses a position or a survey, beyond the time in a small fleet
 
+	firstSpare         time.Duration // how long the probes of all endpoints must have failed before a spare connection is opened
 	opensSpares        bool
 	copiesAfterRefusal bool // see evidence.callLimit
 }
@@ -45,6 +46,7 @@ func timingOf(s situation) timing {
 		t.slack = min(t.slack, max(s.period*3/2-probeInterval, 0))
 	}
 	t.slack += s.allowance // a member that has just been slow is more likely to be busy than to have failed
+	t.firstSpare = spareDelay + s.allowance
 	t.fresh, t.idle = time.Second+t.slack, probeInterval+t.slack
 	if s.fleet.IsLarge() {
 		t.longWait = idleInterval
