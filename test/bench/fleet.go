@@ -46,9 +46,9 @@ func (v fleetVariant) measure(ctx context.Context, h *target) (all []measure, _ 
 		return nil, err
 	}
 	defer f.close()
-	phases := []func(context.Context) ([]measure, error){f.awaitStart, f.idle, f.change, f.rollout}
+	phases := []func(context.Context) ([]measure, error){f.start, f.idle, f.change, f.rollout}
 	if v.storm {
-		phases = []func(context.Context) ([]measure, error){f.awaitStart, f.freeze, f.idle}
+		phases = []func(context.Context) ([]measure, error){f.start, f.freeze, f.idle}
 	}
 	unfinished := measure{name: "phases that did not finish", unit: failures}
 	for i, phase := range phases {
@@ -74,9 +74,20 @@ func (v fleetVariant) measure(ctx context.Context, h *target) (all []measure, _ 
 	return append(all, unfinished, measure{name: "leases of running machines that expired", unit: failures, value: expired}), nil
 }
 
-func (f *fleet) awaitStart(ctx context.Context) ([]measure, error) {
-	err := f.awaitLine(ctx, "started", 5*time.Minute)
-	return []measure{durationMeasure("all have started after", time.Since(f.began))}, err
+// start starts the machines. Except in a storm, each process waits for those of the previous one.
+func (f *fleet) start(ctx context.Context) (_ []measure, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	began := time.Now()
+	for first := 0; first < f.target.o.machines && err == nil; first += processMachines {
+		if err = f.launch(first); err == nil && !f.storm {
+			err = f.awaitLine(ctx, "started")
+		}
+	}
+	if err == nil {
+		err = f.awaitLine(ctx, "started")
+	}
+	return []measure{durationMeasure("all have started after", time.Since(began))}, err
 }
 
 // settle waits for the reports and repetitions that follow the previous phase.
@@ -104,7 +115,7 @@ func (f *fleet) counters(ctx context.Context) (c fleetCounters, err error) {
 		}
 		return sum
 	}
-	c.at, c.members, c.proxies, c.machines = time.Now(), cpuOf(f.target.server), cpuOf(f.proxies...), cpuOf(f.machines)
+	c.at, c.members, c.proxies, c.machines = time.Now(), cpuOf(f.target.server), cpuOf(f.proxies...), cpuOf(f.machines...)
 	return c, err
 }
 
@@ -144,7 +155,7 @@ func (f *fleet) deliver(ctx context.Context, value string) (time.Duration, error
 		return err
 	})
 	if err == nil {
-		err = f.awaitLine(ctx, "applied "+value, timeout)
+		err = f.awaitLine(ctx, "applied "+value)
 	}
 	return time.Since(began), err
 }
@@ -166,7 +177,7 @@ func (f *fleet) rollout(ctx context.Context) ([]measure, error) {
 	if f.kind == plainKind {
 		return nil, nil
 	}
-	file := filepath.Join(f.machines.dir, "app.yaml")
+	file := filepath.Join(f.dir, "app.yaml")
 	if err := os.WriteFile(file, []byte("pool: released\n"), 0o600); err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,10 @@ const (
 	fleetKey    = "/app/pool"
 	plainKind   = "plain"
 )
+
+// processMachines limits the machines of one process. They share its garbage collections, which real machines do not. With
+// thousands in a process, a collection would stall them together for several seconds.
+const processMachines = 500
 
 // fleetVariant is a kind of machine, and how it reaches the members.
 type fleetVariant struct {
@@ -35,24 +40,23 @@ type fleet struct {
 	target   *target
 	operator *clientv3.Client
 	proxies  []*server
-	machines *server // one process plays all of them
-	began    time.Time
+	machines []*server // each plays up to processMachines
+	dir      string
+	launch   func(first int) error // starts the process whose first machine has a number
 }
 
-// startFleet starts the machines, without waiting for them. The caller must call close.
+// startFleet prepares the cluster and the proxies for the machines. The caller must call close.
 func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err error) {
 	if h.isEtcd() {
 		v.kind, v.proxies = plainKind, 0
 	}
-	f, dir := &fleet{fleetVariant: v, target: h}, filepath.Dir(h.dir)
+	dir := filepath.Dir(h.dir)
+	f := &fleet{fleetVariant: v, target: h, dir: dir}
 	binary, err := buildFleet(ctx, h.product, dir)
 	if err != nil {
 		return nil, err
 	}
 	endpoints := urlsOf(f.members())
-	if f.machines, err = newMember(product{name: "machines"}, dir); err != nil {
-		return nil, err
-	}
 	if f.operator, err = clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: h.trust(), Logger: zap.NewNop()}); err != nil {
 		return nil, err
 	}
@@ -84,8 +88,16 @@ func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err e
 	if h.secure != nil {
 		command = append(command, "-cert", h.secure.certFile, "-key", h.secure.keyFile)
 	}
-	f.began = time.Now()
-	return f, f.machines.launch(command)
+	f.launch = func(first int) error {
+		s, err := newMember(product{name: "machines"}, dir)
+		if err != nil {
+			return err
+		}
+		f.machines = append(f.machines, s)
+		count := min(processMachines, h.o.machines-first)
+		return s.launch(slices.Concat(command, []string{"-first", strconv.Itoa(first), "-count", strconv.Itoa(count)}))
+	}
+	return f, nil
 }
 
 // buildFleet builds the machines. Those of a baseline get its client if it was given as a commit.
@@ -128,23 +140,26 @@ func urlsOf(servers []*server) (all []string) {
 	return all
 }
 
-// awaitLine waits until the machines have printed a line.
-func (f *fleet) awaitLine(ctx context.Context, line string, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return f.machines.poll(ctx, 10*time.Millisecond, func() error {
-		output, err := os.ReadFile(f.machines.output())
-		if err == nil && !strings.Contains(string(output), line+"\n") {
-			err = fmt.Errorf("the machines have not printed %q", line)
+// awaitLine waits until all processes of machines have printed a line.
+func (f *fleet) awaitLine(ctx context.Context, line string) error {
+	for _, s := range f.machines {
+		err := s.poll(ctx, 10*time.Millisecond, func() error {
+			output, err := os.ReadFile(s.output())
+			if err == nil && !strings.Contains(string(output), line+"\n") {
+				err = fmt.Errorf("the machines have not printed %q", line)
+			}
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		return err
-	})
+	}
+	return nil
 }
 
 func (f *fleet) close() {
 	f.operator.Close()
-	f.machines.remove()
-	for _, proxy := range f.proxies {
-		proxy.remove()
+	for _, s := range slices.Concat(f.machines, f.proxies) {
+		s.remove()
 	}
 }

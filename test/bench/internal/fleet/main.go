@@ -5,6 +5,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -28,6 +29,8 @@ const lifetime = time.Hour
 func main() {
 	kind := flag.String("kind", "client", "client, plain or poller")
 	size := flag.Int("machines", 100, "number of machines")
+	first := flag.Int("first", 0, "number of the first machine that this process plays")
+	count := flag.Int("count", 0, "number of machines that this process plays; default: all")
 	together := flag.Int("together", 20, "number of machines that start at the same time")
 	endpoints := flag.String("endpoints", "", "URLs, separated by commas")
 	cert := flag.String("cert", "", "certificate of both the servers and the machines")
@@ -51,11 +54,11 @@ func main() {
 
 	ctx, cancel := context.WithTimeout(context.Background(), lifetime)
 	defer cancel()
-	f := &fleet{size: *size, config: cfg, applied: map[string]int{}}
+	f := &fleet{size: *size, played: cmp.Or(*count, *size), config: cfg, applied: map[string]int{}}
 	var starts errgroup.Group
 	starts.SetLimit(*together)
-	for i := range f.size {
-		starts.Go(func() error { return start(&machine{fleet: f, number: i}, ctx) })
+	for i := range f.played {
+		starts.Go(func() error { return start(&machine{fleet: f, number: *first + i}, ctx) })
 	}
 	if err := starts.Wait(); err != nil {
 		log.Fatal(err)
@@ -67,6 +70,7 @@ func main() {
 type fleet struct {
 	// Immutable.
 	size   int
+	played int // by this process
 	config client.Config
 
 	mu      sync.Mutex
@@ -76,7 +80,7 @@ type fleet struct {
 func (f *fleet) count(value string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.applied[value]++; f.applied[value] == f.size {
+	if f.applied[value]++; f.applied[value] == f.played {
 		fmt.Println("applied", value)
 	}
 }
