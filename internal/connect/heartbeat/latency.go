@@ -21,11 +21,15 @@ import (
 // for the next one before it asks in another way.
 
 const (
-	// deferMax limits the wait, so that machines confirm a round within the default time of a stage.
-	deferMax = 45 * time.Second
+	// A client accepts a delay of its heartbeat up to this fraction of the time that its work has waited. So work proceeds at a
+	// member that is always a little slow, but is not forced on one that is overloaded.
+	toleranceDivisor = 100
+
+	// deferMax limits the wait of a client that gets no responses to heartbeats, but may be able to write.
+	deferMax = 3 * time.Minute
 
 	// spreadMax limits the random delay before each look at the heartbeats, which doubles while they are slow.
-	spreadMax = deferMax / 3
+	spreadMax = 12 * time.Second
 
 	// turnLength is how long further work counts as a part of that which has just been deferred.
 	turnLength = time.Second
@@ -76,9 +80,9 @@ func (b *Budget) Defer(ctx context.Context) {
 	if spread == 0 || b.hasTurn() {
 		return
 	}
-	limited, cancel := context.WithTimeout(ctx, deferMax-rand.N(deferMax/3))
+	limited, cancel := context.WithTimeout(ctx, deferMax-rand.N(deferMax/2))
 	defer cancel()
-	for pause.For(limited, rand.N(spread)) && !b.isNextPrompt(limited) {
+	for began := time.Now(); pause.For(limited, rand.N(spread)) && !b.isNextPrompt(limited, time.Since(began)/toleranceDivisor); {
 		spread = min(2*spread, spreadMax)
 	}
 	if ctx.Err() == nil {
@@ -94,8 +98,8 @@ func (b *Budget) hasTurn() bool {
 	return time.Since(b.resumed) < turnLength
 }
 
-// isNextPrompt waits for the response to a heartbeat.
-func (b *Budget) isNextPrompt(ctx context.Context) bool {
+// isNextPrompt waits for the response to a heartbeat, and reports whether its delay is tolerable.
+func (b *Budget) isNextPrompt(ctx context.Context, tolerance time.Duration) bool {
 	b.mu.Lock()
 	measured := b.latency.measured.Next()
 	b.mu.Unlock()
@@ -106,5 +110,5 @@ func (b *Budget) isNextPrompt(ctx context.Context) bool {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.latency.delay == 0
+	return b.latency.delay <= tolerance
 }
