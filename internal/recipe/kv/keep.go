@@ -81,7 +81,8 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 			return
 		case <-timer.C:
 		case ok := <-renewal:
-			if renewal = nil; !ok {
+			renewal = nil
+			if !ok {
 				return
 			}
 		case r := <-results:
@@ -92,7 +93,8 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 			if !suffices(r) {
 				return
 			}
-			if unchecked = 0; r.Sent.After(renewed) {
+			unchecked = 0
+			if r.Sent.After(renewed) {
 				renewed = r.Sent
 			}
 		}
