@@ -38,8 +38,8 @@ export function replace(...to) {
   dispatchEvent(new HashChangeEvent('hashchange'));
 }
 
-// The hooks below add their listeners while the page is rendered. An ordinary effect runs a frame later, and would miss a
-// click or a key in between.
+// The hooks below add their listeners while the page is rendered. An ordinary effect runs a frame later, and would
+// miss a click or a key in between.
 
 export function useRoute() {
   const [route, setRoute] = useState(currentRoute);
