@@ -88,8 +88,13 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //
 // Finally, a client cannot renew while the cluster cannot answer. Time in which
 // the leader was missing, suspended or busy with one long command therefore
-// must not count against it (AfterOutage, Suspension, E4, E5). Every such rule only
-// lengthens a lease, so none of them can break E1.
+// must not count against it (AfterOutage, Suspension, E4, E5). The leader does not
+// see every delay: when thousands of clients return at once, their renewals wait
+// in sockets, at followers and at proxies. But it sees that many renewals which
+// used to be timely now arrive at the last moment, and concludes that others are
+// still on their way (E6). Expiring those leases would also prolong the overload,
+// because each client then registers again. Every such rule only lengthens a
+// lease, so none of them can break E1.
 //
 //	E1: a lease never expires before its TTL has passed since the last renewal
 //	    that was answered.
@@ -101,6 +106,8 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //	    grace afterwards: other renewals may be queued behind it on its stream.
 //	E5: while confirming a renewal takes more than half of the grace, a lease gets
 //	    up to one more TTL.
+//	E6: while ten leases a second are renewed unusually late, a lease gets up to
+//	    one more minute.
 type Leases struct {
 	// Immutable after NewLeases.
 	o          LeaseOptions

@@ -30,6 +30,7 @@ type leaseTimers struct {
 	staleCheckpoints   []state.LeaseID // leases whose checkpoints are outdated and must be removed
 	heldUntil          time.Duration   // no lease expires earlier (E4)
 	slowUntil          time.Duration   // no lease expires earlier, unless it is a whole TTL overdue (E5)
+	lateUntil          time.Duration   // no lease expires earlier, unless it is overdueMax overdue (E6)
 	resumed            time.Duration   // when the process last resumed from a suspension; 0: never
 }
 
@@ -44,12 +45,21 @@ type leaseTimer struct {
 	heapIndex    int           // -1: not in the heap
 
 	inherited    bool // it was granted in an earlier term, and has not been renewed in this one
+	late         bool // its last renewal came in the last fifth of the TTL, or after it; see noteLateness
 	expiring     bool // its expiry is proposed, so it can no longer be renewed
 	checkpointed bool // the state has a checkpoint, or one is proposed
 	clearing     bool // the checkpoint is in staleCheckpoints, or its removal is proposed
 }
 
 const never time.Duration = math.MaxInt64
+
+// Each late renewal delays expiries by latePause, and those delays add up to at most latePausesMax. So it takes ten late
+// renewals a second to keep them suspended.
+const (
+	latePause     = 100 * time.Millisecond
+	latePausesMax = 10 * time.Second
+	overdueMax    = time.Minute
+)
 
 // later returns now+d, or never if that overflows.
 func later(now, d time.Duration) time.Duration {
@@ -152,10 +162,26 @@ func (c *leaseTimers) renew(now time.Duration, t *leaseTimer) (final bool) {
 	if t.expiring {
 		return false
 	}
+	c.noteLateness(now, t)
 	t.inherited, t.ends = false, later(now, t.ttl)
 	t.expires, t.checkpointAt = max(t.expires, t.ends), c.nextCheckpoint(now, t)
 	c.clearCheckpoint(t)
 	return !t.checkpointed
+}
+
+// noteLateness delays expiries if a renewal has only just come in time (E6).
+func (c *leaseTimers) noteLateness(now time.Duration, t *leaseTimer) {
+	isLate := t.ends-now < min(t.ttl/5, latePausesMax)
+	// A client that always renews at the last moment is not being delayed, so only the first of a series counts.
+	if isLate && !t.late {
+		c.lateUntil = min(max(c.lateUntil, now)+latePause, now+latePausesMax)
+	}
+	t.late = isLate
+}
+
+// earliestExpiry returns the time until which the rules E4 to E6 keep a lease alive.
+func (c *leaseTimers) earliestExpiry(t *leaseTimer) time.Duration {
+	return max(c.heldUntil, min(c.slowUntil, later(t.ends, t.ttl)), min(c.lateUntil, later(t.ends, overdueMax)))
 }
 
 // clearCheckpoint schedules the removal of the lease's checkpoint, if it has one.
@@ -215,7 +241,7 @@ func (c *leaseTimers) takeDue(now time.Duration, limit int) (d dueLeases, next t
 			t.ends = max(t.ends, later(c.resumed, t.ttl))
 			t.expires = max(t.expires, t.ends)
 		}
-		if t.expires = max(t.expires, c.heldUntil, min(c.slowUntil, later(t.ends, t.ttl))); t.expires <= now {
+		if t.expires = max(t.expires, c.earliestExpiry(t)); t.expires <= now {
 			t.expiring = true
 			heap.Pop(&c.heap)
 			d.expired = append(d.expired, expiredLease{t.id, t.since})
