@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -21,7 +22,9 @@ const uncheckedMax = 6
 type Keeper struct {
 	Store coord.Store
 
-	remove func() // nil without a holding
+	remove    func()                    // nil without a holding
+	leases    []int64                   // of that holding
+	confirmed atomic.Pointer[time.Time] // when the last heartbeat that has renewed them was sent; may be nil
 }
 
 // Drop ends the renewals. The owner must call it when it ends, and whenever its keys should rather expire than stay as they are.
@@ -41,7 +44,16 @@ func (k *Keeper) IsCarried() bool { return k.remove != nil && k.Store.Holdings.A
 func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan struct{}, suffices func(heartbeat.Result) bool) {
 	results := make(chan heartbeat.Result, 1)
 	k.Drop()
+	// Heartbeats have continued during the owner's write. Without their results, a slow write would cause a separate renewal.
+	leases := h.Leases()
+	if last := k.confirmed.Swap(nil); last != nil && last.After(h.Renewed) && slices.Equal(leases, k.leases) {
+		h.Renewed = *last
+	}
+	k.leases = leases
 	k.remove = k.Store.Holdings.Add(h, func(r heartbeat.Result) {
+		if r.Intact {
+			k.confirmed.Store(&r.Sent)
+		}
 		select {
 		case results <- r:
 		default: // the next heartbeat repeats it

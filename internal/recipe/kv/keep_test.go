@@ -66,3 +66,22 @@ func TestKeeper_DropsAHoldingThatAnotherProcessHasChanged(t *testing.T) {
 		}
 	})
 }
+
+func TestKeeper_CountsTheRenewalsDuringItsOwnersWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := &Keeper{Store: coord.Store{Holdings: new(heartbeat.Holdings)}}
+		h := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{7}}}, Period: time.Second, Renewed: time.Now()}
+		changed := make(chan struct{})
+		close(changed)
+		k.Keep(t.Context(), h, changed, nil)
+
+		time.Sleep(5 * time.Second) // the write is slow
+		_, finish := k.Store.Holdings.Begin(time.Second)
+		finish(&heartbeatpb.Response{Intact: []bool{true}})
+		began := time.Now()
+		k.Keep(t.Context(), h, nil, nil)
+		if took := time.Since(began); took != h.Period {
+			t.Errorf("the next renewal is due after %v", took)
+		}
+	})
+}
