@@ -134,7 +134,7 @@ func (f *fleet) idle(ctx context.Context) ([]measure, error) {
 	all := []measure{
 		{name: "idle: messages to the members, per machine and second", unit: share, value: (after.received - before.received) / each},
 		{name: "idle: messages from the members", unit: share, value: (after.sent - before.sent) / each},
-		measure{name: "idle: cores of the members", unit: share, value: (after.members - before.members).Seconds() / seconds}.withGoal(goal{AtMost: 1}),
+		measure{name: "idle: cores of the members", unit: share, value: (after.members - before.members).Seconds() / seconds}.withGoal(goal{Of: ofBoth, AtMost: 1}),
 		{name: "idle: cores of the machines", unit: share, value: (after.machines - before.machines).Seconds() / seconds},
 		{name: "idle: anonymous memory of the members", unit: byteCount, value: float64(memory)},
 	}

@@ -1,11 +1,14 @@
 package release
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
@@ -76,4 +79,38 @@ func TestStoredNameLists_RemainReadable(t *testing.T) {
 		_, err = f.readListing(t.Context(), s.rollout, "a")
 		equal(t, err, ErrStale)
 	})
+}
+
+func TestRollout_WaitsWhileTheMachinesOfALargeStageTakeTurns(t *testing.T) {
+	const size, turn = 210, time.Second
+	for name, hung := range map[string]int{"all confirm": -1, "one hangs": 7} {
+		t.Run(name, func(t *testing.T) {
+			withFolder(t, func(t *testing.T, f fixture) {
+				f.publish("a=1")
+				var running sync.WaitGroup
+				t.Cleanup(running.Wait)
+				for i := range size {
+					apply := func(ctx context.Context, c Content) error {
+						if c.Candidate && i == hung {
+							<-ctx.Done()
+						} else if c.Candidate {
+							pause.For(ctx, time.Duration(i/30)*turn)
+						}
+						return nil
+					}
+					running.Go(func() { _ = f.Follow(t.Context(), Machine{Name: fmt.Sprintf("m%03d", i)}, Handler{Apply: apply}) })
+				}
+				time.Sleep(time.Second)
+
+				p := f.propose("a=2", "100%:0s")
+				p.Limit = 2 * turn
+				_, err := f.Publish(t.Context(), p)
+				if hung < 0 {
+					must(t, err)
+				} else {
+					wantError(t, err, "m007 has not confirmed it within 2s")
+				}
+			})
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -105,6 +106,8 @@ type Participant struct {
 	machine string
 	created time.Time
 
+	waitsForTurn atomic.Bool // deferListings has not yet let the machine read its name list
+
 	// Owned by the caller of Select and Record.
 	hasSelected bool
 	installed   int64 // the release that is in use, whether or not it works
@@ -157,11 +160,12 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 		s.revision, wasDenied = u.Revision, false
 		s.listing = p.set(s, u.Reset, false).listing
 		before.listing = s.listing
-		switch {
-		case u.Reset || s.offer(p.machine) != before.offer(p.machine) || s.headRevision != before.headRevision:
-			changed()
-		case s.rollout != before.rollout && s.needsListing(p.machine):
+		if !u.Reset && s.rollout != before.rollout && s.needsListing(p.machine) {
+			p.waitsForTurn.Store(true)
 			wake.Up(unlisted)
+		}
+		if u.Reset || s.offer(p.machine) != before.offer(p.machine) || s.headRevision != before.headRevision {
+			changed()
 		}
 		return nil
 	}
@@ -192,6 +196,7 @@ func (p *Participant) deferListings(ctx context.Context, due <-chan struct{}, ch
 			return
 		case <-due:
 			p.folder.Store.Budget.Defer(ctx)
+			p.waitsForTurn.Store(false)
 			changed()
 		}
 	}
@@ -305,7 +310,8 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 		}
 		s.listing = p.set(s, isDenial(err), isDenial(err)).listing
 	}
-	if s.needsListing(p.machine) {
+	// A change of the folder reaches all machines at once. Those that wait for their turn apply it as unselected machines.
+	if s.needsListing(p.machine) && !p.waitsForTurn.Load() {
 		l, err := p.folder.readListing(ctx, s.rollout, p.machine)
 		if err != nil {
 			return Selection{}, err

@@ -63,6 +63,15 @@ func (p Progress) Count() (applied, selected int) {
 // IsConfirmed reports whether all selected targets have responded to the latest round.
 func (p Progress) IsConfirmed() bool { return !slices.ContainsFunc(p.Machines, MachineState.isLate) }
 
+func (p Progress) countLate() (n int) {
+	for _, m := range p.Machines {
+		if m.isLate() {
+			n++
+		}
+	}
+	return n
+}
+
 func (m MachineState) isLate() bool { return m.isRequired() && !m.confirmed }
 
 // SharedNames returns the names that several processes use.

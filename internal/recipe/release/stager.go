@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 const (
@@ -208,7 +210,7 @@ func (s *stager) confirm(ctx context.Context) error {
 	if s.rollout.Round == 1 && s.Started != nil {
 		s.Started(Result{Release: s.record.Release, Saved: s.result.Saved})
 	}
-	err := s.watch(ctx, s.Limit, Progress.IsConfirmed)
+	err := s.awaitRound(ctx)
 	if late := slices.IndexFunc(s.progress.Machines, MachineState.isLate); err == nil && late >= 0 {
 		for i, m := range s.progress.Machines {
 			s.progress.Machines[i].overdue = m.isLate()
@@ -217,6 +219,19 @@ func (s *stager) confirm(ctx context.Context) error {
 			s.progress.Machines[late].Machine, s.Limit)
 	}
 	return err
+}
+
+// awaitRound waits until all selected machines have confirmed the round, or the limit has passed. The machines of a large stage
+// take turns, for as long as the members need. So there, the limit counts from the latest confirmation.
+func (s *stager) awaitRound(ctx context.Context) error {
+	isLarge := pace.Clients(len(s.rollout.Machines)).IsLarge()
+	fewest, since := math.MaxInt, time.Now()
+	return s.watch(ctx, math.MaxInt64, func(p Progress) bool {
+		if late := p.countLate(); isLarge && late < fewest {
+			fewest, since = late, time.Now()
+		}
+		return p.IsConfirmed() || time.Since(since) >= s.Limit
+	})
 }
 
 // watch evaluates the reports until done returns true or the time is over. It returns an error if the stage fails.
