@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
@@ -75,7 +76,7 @@ func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (
 	}
 	r.Client = lock.Client{PID: os.Getpid(), Command: filepath.Base(os.Args[0])}
 	r.Client.Host, _ = os.Hostname()
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		held, err := lock.Hold(ctx, c.conn.Store, r)
 		if errors.As(err, new(*lock.BusyError)) {

@@ -41,6 +41,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/metric"
 )
@@ -224,6 +225,8 @@ func (o Options) withDefaults() Options {
 func (o *Options) jitter(d time.Duration) time.Duration {
 	return d/2 + time.Duration(o.Jitter()*float64(d/2))
 }
+
+func (o *Options) backoff() pause.Backoff { return pause.Backoff{Min: o.BackoffMin, Max: o.BackoffMax} }
 
 // Member is a member of the cluster and its addresses.
 type Member struct {

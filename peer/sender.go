@@ -103,7 +103,8 @@ func (s *sender) sendAtOnce(it item) (taken, wake bool) {
 // run keeps the channel connected until ctx ends.
 func (s *sender) run(ctx context.Context) {
 	o := &s.to.p.o
-	backoff := o.BackoffMin
+	backoff := o.backoff()
+	delay := backoff.Next()
 	for {
 		if s.channel == Calls && !s.waitForCall(ctx) {
 			break
@@ -124,21 +125,22 @@ func (s *sender) run(ctx context.Context) {
 			s.connectFailed(err)
 		}
 		s.noteEnd(connected, err)
-		if connected && time.Since(began) > backoff {
-			backoff = o.BackoffMin
+		if connected && time.Since(began) > delay {
+			backoff.Reset()
+			delay = backoff.Next()
 			continue
 		}
-		if !s.waitBackoff(ctx, backoff) {
+		if !s.waitBackoff(ctx, delay) {
 			break
 		}
-		backoff = min(2*backoff, o.BackoffMax)
+		delay = backoff.Next()
 		if s.channel == Urgent && errors.Is(err, syscall.ECONNREFUSED) {
 			// Redial a closed port often. A member that restarts without its data waits only briefly for such a
 			// connection, which keeps it from bootstrapping a second cluster.
-			backoff = min(backoff, 300*time.Millisecond)
+			delay = min(delay, 300*time.Millisecond)
 		}
 		if r, ok := refused(err); ok && r == Removed {
-			backoff = 10 * o.BackoffMax // a removal is final
+			delay = 10 * o.BackoffMax // a removal is final
 		}
 	}
 	s.dropQueue(errUnreachable, true)

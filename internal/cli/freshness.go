@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -49,7 +50,7 @@ func (s *Session) requestCurrent(ctx context.Context, q apiclient.Request, into 
 	q.Header = http.Header{apiclient.CurrentHeader: {"true"}}
 	retrying, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		body, err := s.Request(ctx, q, into)
 		if refusal, ok := errors.AsType[*apiclient.Error](err); !ok || !refusal.NotCurrent() {

@@ -17,7 +17,6 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	connections "github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -139,7 +138,7 @@ func (l *changeLog) watch(ctx context.Context, w clientv3.Watcher, kind string) 
 func (l *changeLog) poll(ctx context.Context, api *apiclient.Client, kind string) (run func()) {
 	see := l.observer(kind, false)
 	return func() {
-		var retry failover.Backoff
+		var retry pause.Backoff
 		for query := (url.Values{"prefix": {"/c/"}, "wait": {"10m"}}); ctx.Err() == nil; {
 			folder, err := apiclient.Call[apiclient.Folder](ctx, api, apiclient.Request{Path: "folder", Query: query})
 			if err != nil {

@@ -67,7 +67,8 @@ func (s scrub) call(ctx context.Context, method string, into *scrubReport) error
 func (s scrub) await(ctx context.Context) (none apiclient.Scrubs, err error) {
 	began := time.Now()
 	responded, printed := began, map[uint64]string{}
-	for delay := 50 * time.Millisecond; pause.For(ctx, delay); delay = min(2*delay, time.Second) {
+	polls := pause.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
+	for polls.Wait(ctx) {
 		var now scrubReport
 		silent := s.call(ctx, http.MethodGet, &now)
 		running := false

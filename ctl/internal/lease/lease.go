@@ -13,13 +13,13 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/outage"
 )
 
@@ -205,7 +205,7 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 // keepAlive renews a lease until a member confirms that it no longer exists. The client library gives up after
 // one TTL without a response, but a lease outlasts an outage of the cluster.
 func keepAlive(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, id clientv3.LeaseID) error {
-	var retry failover.Backoff
+	var retry pause.Backoff
 	var causes outage.Causes
 	for ctx.Err() == nil {
 		renewals, err := s.KeepAlive(ctx, id)

@@ -18,7 +18,8 @@ const (
 // interrupt it. Other errors are temporary, such as too many open files: Accept passes them to report, and retries
 // with exponential backoff.
 func Accept(ctx context.Context, l net.Listener, report func(error)) (net.Conn, error) {
-	for backoff := acceptBackoffMin; ; backoff = min(2*backoff, acceptBackoffMax) {
+	backoff := pause.Backoff{Min: acceptBackoffMin, Max: acceptBackoffMax}
+	for {
 		c, err := l.Accept()
 		if ctx.Err() != nil {
 			if err == nil {
@@ -30,7 +31,7 @@ func Accept(ctx context.Context, l net.Listener, report func(error)) (net.Conn, 
 			return c, err
 		}
 		report(err)
-		if !pause.For(ctx, backoff) {
+		if !backoff.Wait(ctx) {
 			return nil, ctx.Err()
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // The intervals between logins with a rejected password.
@@ -18,7 +20,7 @@ const (
 // that logged in for each of its calls would take all these turns, and lock out clients with the correct password.
 type loginBackoff struct {
 	rejection error // nil unless the password was rejected since the last successful login
-	interval  time.Duration
+	intervals pause.Backoff
 	next      time.Time // earliest time of the next login
 }
 
@@ -31,8 +33,7 @@ func (b *loginBackoff) admit(now time.Time) error {
 		return b.rejection
 	}
 	// The attempt counts whatever its result is, because one that times out has also taken a turn.
-	b.interval = min(2*b.interval, loginIntervalMax)
-	b.next = now.Add(b.interval)
+	b.next = now.Add(b.intervals.Next())
 	return nil
 }
 
@@ -42,6 +43,7 @@ func (b *loginBackoff) record(now time.Time, err error) {
 	case err == nil:
 		b.rejection = nil
 	case b.rejection == nil && Is(err, rpctypes.ErrAuthFailed):
-		b.rejection, b.interval, b.next = err, loginIntervalMin, now.Add(loginIntervalMin)
+		b.intervals = pause.Backoff{Min: loginIntervalMin, Max: loginIntervalMax}
+		b.rejection, b.next = err, now.Add(b.intervals.Next())
 	}
 }

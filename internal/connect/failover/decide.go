@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // An ending says how an attempt has ended.
@@ -80,7 +81,7 @@ const (
 type series struct {
 	began   time.Time
 	retries int
-	backoff Backoff
+	backoff pause.Backoff
 }
 
 func newSeries() series { return series{began: time.Now()} }

@@ -3,17 +3,14 @@ package failover
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"net/http"
 	"slices"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // ErrUnavailable is the error of a call that reached no member, or was handed back. Clients recognize by its text that
@@ -55,28 +52,4 @@ func Transient(err error) bool {
 
 func isTimeout(err error) bool {
 	return status.Code(err) == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
-}
-
-// The pauses of a Backoff. The longest is short enough to renew a lease soon after an outage.
-const (
-	pauseMin = 25 * time.Millisecond
-	pauseMax = 500 * time.Millisecond
-)
-
-// Backoff spaces out the attempts of one operation. The zero value is ready for use.
-type Backoff struct {
-	pause time.Duration
-	ended time.Time // when the last pause ended
-}
-
-// Wait pauses before the next attempt, and reports whether ctx is still active. Pauses double, with jitter so that
-// clients do not retry in step. They start over after an attempt that has lasted for a while, such as a working watch.
-func (b *Backoff) Wait(ctx context.Context) bool {
-	if time.Since(b.ended) > 2*pauseMax {
-		b.pause = 0
-	}
-	b.pause = min(max(2*b.pause, pauseMin), pauseMax)
-	active := pause.For(ctx, b.pause-rand.N(b.pause/4))
-	b.ended = time.Now()
-	return active
 }

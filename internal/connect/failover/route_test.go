@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 var memberFaults = map[string]func(*member) *atomic.Bool{
@@ -218,7 +219,7 @@ func TestWatch_FailsIfItFindsOnlyLearners(t *testing.T) {
 		c.members[0].refusal.Store(fault.LearnerUnsupported)
 		c.members[1].server.Stop()
 		synctest.Wait()
-		var retry Backoff
+		var retry pause.Backoff
 		began, err := time.Now(), <-c.watch()
 		for Transient(err) && time.Since(began) < time.Minute && retry.Wait(t.Context()) {
 			err = <-c.watch()

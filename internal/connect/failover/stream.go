@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
@@ -196,7 +197,7 @@ func (s *stream) leaveLearner() bool {
 	}
 	c.endpoint.failed = true
 	series, now := &p.mu.learners, time.Now()
-	if now.Sub(series.last) > 4*pauseMax { // no caller has been retrying
+	if now.Sub(series.last) > 4*pause.BackoffMax { // no caller has been retrying
 		series.first = now
 	}
 	series.last = now

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
@@ -63,7 +64,7 @@ func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error 
 	if err == ErrAbandoned {
 		uncertain = statusOf(fault.TimeoutConnectionLost)
 	}
-	var retry Backoff
+	var retry pause.Backoff
 	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, writeLimit); {
 		next, ok := p.repetitionOf(ctx, r, history, failed, failed)
 		if !ok {

@@ -35,9 +35,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
 // Options configures a Stream. Open and Resumes are required.
@@ -78,7 +78,7 @@ type Stream struct {
 
 	// Owned by Recv.
 	conn       *connection // nil between connections
-	retry      failover.Backoff
+	retry      pause.Backoff
 	leaderless time.Time // when the current series of errors without a leader began, or zero
 
 	mu struct {
@@ -206,7 +206,7 @@ func (s *Stream) receive() (*pb.WatchResponse, error) {
 			return nil, err
 		}
 		s.adjustTimeout(r, s.conn.stream.waited)
-		s.retry, s.leaderless = failover.Backoff{}, time.Time{}
+		s.retry, s.leaderless = pause.Backoff{}, time.Time{}
 		s.mu.Lock()
 		deliver, err := s.mu.translate(r)
 		if len(s.mu.queue) > 0 {

@@ -34,6 +34,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
@@ -127,7 +128,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		o.Current = func(time.Time) {}
 	}
 	ctx = failover.Background(ctx)
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for at := new(position); ; {
 		err := session(ctx, store, o, at)
 		if s := (stop{}); errors.As(err, &s) {

@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -256,7 +257,7 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 func (c *contender) wait(ctx context.Context) error {
 	began, reported := time.Now(), false
 	var foreign string // the last foreign key that was reported
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		ahead, err := c.step(ctx)
 		left := c.Wait - time.Since(began)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/longlock"
-	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -140,7 +140,7 @@ func (w *waiter) failed() []Machine { return slices.Concat(w.outcomes[Broken], w
 
 // follow runs a view of each readable scope, and returns the error of the first that ends.
 func (w *waiter) follow(ctx context.Context, c Client) (err error) {
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		w.scopes, err = c.scopes(ctx, w.Prefix)
 		if err == nil {

@@ -345,7 +345,7 @@ func (a *Agent) complete(ctx context.Context) (services.Registration, bool) {
 	if !strings.HasPrefix(r.Addr, ":") {
 		return withHost(r, ""), true
 	}
-	var retry failover.Backoff
+	var retry pause.Backoff
 	var causes outage.Causes
 	for {
 		host, err := localAddress(ctx, a.conn.Store.Conn, a.conn.Timeout)

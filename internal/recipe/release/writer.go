@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -108,7 +109,7 @@ const retryMax = time.Minute
 
 // retry repeats an attempt after transient errors, for as long as the lock lasts.
 func (w *writer) retry(ctx context.Context, attempt func() error) error {
-	var backoff failover.Backoff
+	var backoff pause.Backoff
 	for began := time.Now(); ; {
 		err := attempt()
 		mayPass := failover.Transient(err) || coord.Is(err, rpctypes.ErrCompacted)

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -34,7 +35,7 @@ func Enqueue(
 	}
 	// The route has to recognize a repetition, which members do not report for an ID from requestid.New.
 	request.Header.Set(requestid.Header, rand.Text())
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		// A position is renewed for each attempt, since the key in the queue outlasts this loop.
 		setPosition(ctx, conn, request.Header)

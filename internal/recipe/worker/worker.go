@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -71,7 +72,7 @@ type Job struct {
 }
 
 func (w *Worker) loop(ctx context.Context) error {
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for w.streak.wait(ctx) {
 		j, err := w.take(ctx)
 		switch {
@@ -186,7 +187,7 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 
 // report repeats a request that ends a claim until the server responds, or until ctx ends.
 func (w *Worker) report(ctx context.Context, j *Job, method, suffix string, query url.Values) (apiclient.Response, error) {
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		r, err := w.onClaim(ctx, j, method, suffix, query)
 		if errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -231,7 +231,7 @@ func (r *renewer) send(lease int64) {
 
 // run keeps the stream connected until the last client has left.
 func (r *renewer) run() {
-	var retry failover.Backoff
+	var retry pause.Backoff
 	for {
 		received, err := r.serve()
 		if r.ctx.Err() != nil {
@@ -243,7 +243,7 @@ func (r *renewer) run() {
 		}
 		r.of.options.Logger.Debug("a stream to a member broke and is opened again", "error", err)
 		if received {
-			retry = failover.Backoff{}
+			retry = pause.Backoff{}
 		}
 		if !retry.Wait(r.ctx) {
 			return
