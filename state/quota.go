@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/state/internal/auth"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
@@ -162,13 +162,13 @@ const queueLeasesSpare = 1000
 
 // mayGrant reports whether a user's quota permits another lease. A queue needs at most one lease for each of its keys,
 // which the quota of its prefix limits, so its leases are limited by its keys.
-func (v *View) mayGrant(user string, class queuelease.Class) bool {
+func (v *View) mayGrant(user string, class quotaclass.Class) bool {
 	limit := v.UserQuota(user).Leases
 	if limit <= 0 || int64(v.leases.OwnedBy(user)) < limit {
 		return true
 	}
 	queues := queuesOf(v.auth, user)
-	if class == queuelease.Other || len(queues) == 0 {
+	if class == quotaclass.Ordinary || len(queues) == 0 {
 		return int64(v.LeasesOf(user)) < limit
 	}
 	excess := v.leases.OwnedIn(user, class) - queueLeasesSpare
@@ -204,7 +204,7 @@ func (v *View) CheckQuotaWithHistory(c Command) error { return v.checkQuota(c, w
 func (v *View) checkQuota(c Command, mode quotaMode) error {
 	if c.Kind == LeaseGrant {
 		grant, _ := c.Request.(*pb.LeaseGrantRequest)
-		if !v.mayGrant(c.Principal.User, queuelease.ClassOf(grant.GetID())) {
+		if !v.mayGrant(c.Principal.User, quotaclass.OfLease(grant.GetID())) {
 			return fault.LeaseQuota
 		}
 		return nil

@@ -7,7 +7,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
@@ -165,7 +165,7 @@ func (v *View) LeasesOf(user string) int {
 	if len(queuesOf(v.auth, user)) == 0 {
 		return v.leases.OwnedBy(user)
 	}
-	return v.leases.OwnedIn(user, queuelease.Other)
+	return v.leases.OwnedIn(user, quotaclass.Ordinary)
 }
 
 // LeasesByUser yields the users that have leases, sorted by name, and how many each has. Leases that were granted

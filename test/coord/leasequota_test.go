@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -35,13 +35,13 @@ func TestLeaseQuota_CountsTheLeasesOfQueuesApart(t *testing.T) {
 	// A client that chooses IDs of queues gets a bounded number of leases, and only if it may write a queue.
 	conn := root.client().ActiveConnection()
 	var lastID atomic.Int64
-	grantAll := func(user, password string, class queuelease.Class) int64 {
+	grantAll := func(user, password string, class quotaclass.Class) int64 {
 		s := coord.NewStore(coord.WithPassword(conn, user, password))
 		var granted atomic.Int64
 		var clients errgroup.Group
 		grant := func(until int64) error {
 			for granted.Load() < until {
-				request := &etcdserverpb.LeaseGrantRequest{ID: class.ID(lastID.Add(1)), TTL: 3600}
+				request := &etcdserverpb.LeaseGrantRequest{ID: class.LeaseID(lastID.Add(1)), TTL: 3600}
 				if _, err := s.Lease.LeaseGrant(t.Context(), request); err != nil {
 					return err
 				}
@@ -62,11 +62,11 @@ func TestLeaseQuota_CountsTheLeasesOfQueuesApart(t *testing.T) {
 		}
 		return granted.Load()
 	}
-	if n := grantAll("eve", "e", queuelease.Worker) + grantAll("eve", "e", queuelease.Other); n != 2 {
+	if n := grantAll("eve", "e", quotaclass.WorkerLease) + grantAll("eve", "e", quotaclass.Ordinary); n != 2 {
 		t.Errorf("a user without queues has %d leases", n)
 	}
 	const keys = 3*delayed + 2 + 1
-	if n := grantAll("ann", "a", queuelease.Producer); n+delayed != 2+1000+keys {
+	if n := grantAll("ann", "a", quotaclass.ProducerLease); n+delayed != 2+1000+keys {
 		t.Errorf("a producer has got %d more leases", n)
 	}
 

@@ -52,6 +52,8 @@ var forbiddenImports = []struct {
 		"the log stores bytes, independent of raft and of the state"},
 	{"api...", "go.etcd.io/raft/... github.com/cockroachdb/pebble/... " + module + "/replica... " + module + "/wal " + module + "/member... " + module + "/peer " + module + "/leader",
 		"api uses the interfaces that member implements, not consensus or storage directly"},
+	{"api/internal/v3", module + "/internal/recipe...", "what etcd's API knows about recipes is in package quotaclass"},
+	{"api/internal/gate", module + "/internal/recipe...", "what admission knows about recipes is in package quotaclass"},
 	{"watch", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "watch distributes events; it does not depend on consensus or network"},
 	{"leader", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "the tasks of the leader propose commands through a function that member provides"},
 	{"internal/connect...", module + "/internal/recipe... " + module + "/internal/format/folder", "reaching a cluster does not depend on what is stored in it"},

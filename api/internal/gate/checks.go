@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/format/reserve"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -243,7 +243,7 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 		return errMustWait
 	}
 	check := (*state.View).CheckQuota
-	_, byWorker := rpc.Header(ctx, reserve.Header)
+	_, byWorker := rpc.Header(ctx, quotaclass.ReserveHeader)
 	if byWorker {
 		check = (*state.View).CheckQuotaWithReserve
 	}

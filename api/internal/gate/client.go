@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -42,9 +43,8 @@ type Client struct {
 	name  string // see ClientID.Name
 	table *clientTable
 
-	account         usage.Account
-	watchers        atomic.Int64
-	releaseWatchers atomic.Int64 // see AdmitReleaseWatcher
+	account  usage.Account
+	watchers [quotaclass.Classes]atomic.Int64
 
 	// In nanoseconds since the table was created.
 	found    atomic.Int64 // the last lookup in the table
@@ -55,7 +55,16 @@ type Client struct {
 }
 
 // Watchers returns the counter of the client's open watchers on this member.
-func (c *Client) Watchers() *atomic.Int64 { return &c.watchers }
+func (c *Client) Watchers(class quotaclass.Class) *atomic.Int64 { return &c.watchers[class] }
+
+func (c *Client) hasWatchers() bool {
+	for class := range c.watchers {
+		if c.watchers[class].Load() != 0 {
+			return true
+		}
+	}
+	return false
+}
 
 // clientTable holds the recent clients of a member.
 type clientTable struct {
@@ -131,7 +140,7 @@ func (t *clientTable) sweep(now time.Time) {
 	t.mu.swept = now
 	for id, c := range t.mu.byID {
 		idle := min(t.age(&c.found, now), t.age(&c.competed, now)) > forgetAfter
-		if idle && c.watchers.Load()+c.releaseWatchers.Load() == 0 && c.account.Idle() {
+		if idle && !c.hasWatchers() && c.account.Idle() {
 			c.dropped.Store(true)
 			delete(t.mu.byID, id)
 		}
@@ -208,23 +217,11 @@ func (cs *Clients) findClient(ctx context.Context, address func() netip.Addr) *k
 	return known
 }
 
-// AdmitWatcher returns the client of a new watcher, and an error if its user has reached its quota.
-func (cs *Clients) AdmitWatcher(ctx context.Context) (*Client, error) {
+// AdmitWatcher returns the client of a new watcher, and an error if its user has reached its quota in that class.
+func (cs *Clients) AdmitWatcher(ctx context.Context, class quotaclass.Class) (*Client, error) {
 	c := cs.Of(ctx)
-	return c, cs.admitWatcher(c, &c.watchers)
-}
-
-// AdmitReleaseWatcher is AdmitWatcher for a watcher of the state of releases, and also returns the counter of those.
-// They are counted separately, because each agent that reports opens one, which must not displace the watcher of
-// another agent's folder.
-func (cs *Clients) AdmitReleaseWatcher(ctx context.Context) (_ *Client, open *atomic.Int64, _ error) {
-	c := cs.Of(ctx)
-	return c, &c.releaseWatchers, cs.admitWatcher(c, &c.releaseWatchers)
-}
-
-func (cs *Clients) admitWatcher(c *Client, open *atomic.Int64) error {
-	if limit := cs.backend.View().UserQuota(c.User).Watchers; limit > 0 && open.Load() >= limit {
-		return cs.limiter.reject(watcherQuota)
+	if limit := cs.backend.View().UserQuota(c.User).Watchers; limit > 0 && c.watchers[class].Load() >= limit {
+		return c, cs.limiter.reject(watcherQuota)
 	}
-	return nil
+	return c, nil
 }

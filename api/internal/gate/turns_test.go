@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
 
 func TestTurns_LimitOnlyClientsWithCompetitors(t *testing.T) {
@@ -73,7 +75,7 @@ func TestTurns_PauseBetweenQueuedLargeWrites(t *testing.T) {
 func TestClientTable_IsBounded(t *testing.T) {
 	now := time.Now()
 	table := newClientTable(windowSizes(2, 4), now)
-	table.find(ClientID{User: "watching"}, now).Watchers().Add(1)
+	table.find(ClientID{User: "watching"}, now).Watchers(quotaclass.Ordinary).Add(1)
 	for i := range clientsMax + 10 {
 		table.find(ClientID{User: fmt.Sprint(i)}, now)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/watch"
 )
@@ -74,7 +75,7 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	if err != nil {
 		return nil, failed(err)
 	}
-	client, err := h.gate.Clients.AdmitWatcher(ctx)
+	client, err := h.gate.Clients.AdmitWatcher(ctx, quotaclass.Ordinary)
 	if err != nil {
 		return nil, failed(err)
 	}
@@ -89,7 +90,7 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	w.events = h.backend.Hub().Open()
 	w.events.AllowLarge()
 	w.events.Permit(w.permit)
-	wanted := watch.Request{Span: spanOf(w.key), From: from, Count: client.Watchers(), PrefixCount: &w.meter.Watchers}
+	wanted := watch.Request{Span: spanOf(w.key), From: from, Count: client.Watchers(quotaclass.Ordinary), PrefixCount: &w.meter.Watchers}
 	if err := w.events.Watch(ctx, wanted); err != nil {
 		w.events.Close()
 		return nil, failed(err)

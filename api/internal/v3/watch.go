@@ -19,8 +19,8 @@ import (
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/format/wire"
-	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/watch"
@@ -135,17 +135,9 @@ func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *w
 	}
 	// The stream checks the permission again. This check waits if it may be too new for this member.
 	refusal := s.gate.Auth.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
-	var (
-		client    *gate.Client
-		overQuota error
-	)
-	if release.IsState(r.Key, r.RangeEnd) {
-		client, w.Count, overQuota = s.gate.Clients.AdmitReleaseWatcher(ctx)
-	} else {
-		client, overQuota = s.gate.Clients.AdmitWatcher(ctx)
-		w.Count = client.Watchers()
-	}
-	w.Refusal = gate.StatusOf(overQuota)
+	class := quotaclass.OfWatcher(r.Key, r.RangeEnd)
+	client, overQuota := s.gate.Clients.AdmitWatcher(ctx, class)
+	w.Count, w.Refusal = client.Watchers(class), gate.StatusOf(overQuota)
 	w.PrefixCount = &s.gate.Clients.Meter(client, w.Span.Key).Watchers
 	if err := stream.Watch(ctx, w); err != nil {
 		return err

@@ -6,6 +6,7 @@ import "strings"
 const (
 	Root   = "/kvorum/releases/" // precedes the name of the folder
 	Marker = ".release/"         // follows the name of the folder
+	State  = "state/"            // follows Marker in the keys that each participating machine watches
 	Lock   = "lock"              // follows Marker in the lock of a publisher
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -20,13 +20,13 @@ import (
 // revocation for each job. A lease is granted for a second more than needed, and handed out during that second.
 // A claim is extended by moving it to a newer lease.
 type leases struct {
-	class queuelease.Class
+	class quotaclass.Class
 
 	mu    longlock.Mutex
 	byTTL map[int64]*sharedLease
 }
 
-func newLeases(class queuelease.Class) *leases {
+func newLeases(class quotaclass.Class) *leases {
 	return &leases{class: class, byTTL: map[int64]*sharedLease{}}
 }
 
@@ -53,7 +53,7 @@ func (l *leases) get(ctx context.Context, s coord.Store, ttl time.Duration) (int
 	shared := l.byTTL[seconds]
 	if shared == nil || spent(seconds, shared) {
 		id, err := l.grant(ctx, s, seconds+1)
-		if coord.Is(err, fault.LeaseQuota) && l.class == queuelease.Worker && shared != nil {
+		if coord.Is(err, fault.LeaseQuota) && l.class == quotaclass.WorkerLease && shared != nil {
 			// Workers must go on, even with long TTLs. The price is that the other keys of the lease last longer.
 			if renewed, _ := kv.KeepAlive(ctx, s, shared.id); renewed > 0 {
 				id, err = shared.id, nil
@@ -74,7 +74,7 @@ func (l *leases) get(ctx context.Context, s coord.Store, ttl time.Duration) (int
 
 func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64, error) {
 	for {
-		r, err := s.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.class.ID(rand.Int64()), TTL: seconds})
+		r, err := s.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.class.LeaseID(rand.Int64()), TTL: seconds})
 		if !coord.Is(err, rpctypes.ErrLeaseExist) {
 			return r.GetID(), err
 		}

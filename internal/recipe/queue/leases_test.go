@@ -12,16 +12,16 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 func TestLeases_HaveTheClassOfTheirCallerAndAFreeID(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
-		var classes []queuelease.Class
+		var classes []quotaclass.Class
 		c = c.as("", func(call memstore.Call) error {
 			if grant, ok := call.Request.(*pb.LeaseGrantRequest); ok {
-				if classes = append(classes, queuelease.ClassOf(grant.ID)); len(classes) == 1 {
+				if classes = append(classes, quotaclass.OfLease(grant.ID)); len(classes) == 1 {
 					return rpctypes.ErrGRPCLeaseExist
 				}
 			}
@@ -29,7 +29,7 @@ func TestLeases_HaveTheClassOfTheirCallerAndAFreeID(t *testing.T) {
 		})
 		c.put(Put{Key: "k", KeyTTL: TTLDefault})
 		c.release(c.take(Take{}, 1), Release{Delay: BackOff})
-		want := []queuelease.Class{queuelease.Producer, queuelease.Producer, queuelease.Worker, queuelease.Worker}
+		want := []quotaclass.Class{quotaclass.ProducerLease, quotaclass.ProducerLease, quotaclass.WorkerLease, quotaclass.WorkerLease}
 		if !slices.Equal(classes, want) {
 			t.Errorf("classes %v", classes)
 		}

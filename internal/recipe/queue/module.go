@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -120,7 +120,7 @@ func (m *Module) queue(name string) *queue {
 			clear(m.mu.queues)
 		}
 		q = &queue{keys: keysOf(name), name: name, module: m}
-		q.producerLeases, q.workerLeases = newLeases(queuelease.Producer), newLeases(queuelease.Worker)
+		q.producerLeases, q.workerLeases = newLeases(quotaclass.ProducerLease), newLeases(quotaclass.WorkerLease)
 		q.puts.round, q.takes.round, q.acks.round = q.putRound, q.takeRound, q.ackRound
 		m.mu.queues[name] = q
 	}

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/format/reserve"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -78,7 +78,7 @@ func TestReserve_IsOnlyForWorkers(t *testing.T) {
 		expecting := func(want bool) client {
 			return c.as("", func(call memstore.Call) error {
 				sent, _ := metadata.FromOutgoingContext(call.Context)
-				if got := len(sent[reserve.Header]) > 0; call.Writes() && got != want {
+				if got := len(sent[quotaclass.ReserveHeader]) > 0; call.Writes() && got != want {
 					t.Errorf("reserve %v for %v", got, call.Request)
 				}
 				return call.Execute()

@@ -49,7 +49,6 @@
 package release
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -74,7 +73,7 @@ const (
 	dataKeys   = "data/"
 	nameKeys   = "names/"
 	lockKey    = releasekey.Lock
-	stateKeys  = "state/"
+	stateKeys  = releasekey.State
 	headKey    = stateKeys + "head"
 	rolloutKey = stateKeys + "rollout"
 )
@@ -130,12 +129,6 @@ type record struct {
 // Subject returns the subject of a grant on the releases of a folder and of those below it.
 func Subject(folder string) grant.Subject {
 	return grant.Prefix(Root+folder).Named("--releases", folder)
-}
-
-// IsState reports whether a range is the state of a folder's releases, which each participating machine watches.
-func IsState(key, end []byte) bool {
-	return bytes.HasPrefix(key, []byte(Root)) && bytes.HasSuffix(key, []byte(marker+stateKeys)) &&
-		string(end) == coord.PrefixEnd(string(key))
 }
 
 // CheckFolder returns an error if a folder cannot have releases.

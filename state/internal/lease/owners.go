@@ -4,13 +4,13 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
 
 // owner is a user and the number of its leases in each class.
 type owner struct {
 	name   string
-	leases [queuelease.Classes]int
+	leases [quotaclass.LeaseClasses]int
 }
 
 func (o owner) total() (n int) {
@@ -30,7 +30,7 @@ func (s *Set) OwnedBy(user string) int {
 }
 
 // OwnedIn returns the number of a user's leases in one class.
-func (s *Set) OwnedIn(user string, class queuelease.Class) int {
+func (s *Set) OwnedIn(user string, class quotaclass.Class) int {
 	o, _ := s.parts().owners.Find(owner{name: user})
 	return o.leases[class]
 }
@@ -49,7 +49,7 @@ func (s *Set) count(l Lease, change int) {
 	}
 	o, _ := s.parts().owners.Find(owner{name: l.Owner})
 	o.name = l.Owner
-	o.leases[queuelease.ClassOf(int64(l.ID))] += change
+	o.leases[quotaclass.OfLease(int64(l.ID))] += change
 	if o.total() > 0 {
 		s.owners = s.owners.With(o)
 	} else {

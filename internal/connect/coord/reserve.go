@@ -1,0 +1,14 @@
+package coord
+
+import (
+	"context"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
+)
+
+// WithReserve returns the context of writes that may exceed the quota of their prefix by a small reserve.
+func WithReserve(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, quotaclass.ReserveHeader, "1")
+}
