@@ -204,8 +204,8 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 		Health: f.options.Health, HealthTimeout: f.options.HealthTimeout,
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
 	}
-	if keys, history, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
-		f.kept = release.Content{Keys: keys, History: history}
+	if keys, lineageID, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
+		f.kept = release.Content{Keys: keys, Lineage: lineageID}
 		f.decoder.recall(keys)
 	}
 	for {
@@ -271,7 +271,7 @@ func (f *Folder[T]) applyLocked(ctx context.Context, keys map[string][]byte) err
 
 func (f *Folder[T]) save(content release.Content) {
 	f.decoder.accept() // a candidate is not applied again when it is promoted
-	if err := f.cache.save(content.Keys, content.History); err != nil {
+	if err := f.cache.save(content.Keys, content.Lineage); err != nil {
 		f.warn("cannot cache the keys", err)
 	}
 }

@@ -57,7 +57,7 @@ func parseReleaseArgs(args []string) (r releaseArgs, err error) {
 type releaseReader struct {
 	release.Folder
 	numbers [2]int64
-	history release.History
+	list    release.List
 	cmd     *cobra.Command
 }
 
@@ -69,7 +69,7 @@ func readReleases(a *cli.App, run func(context.Context, releaseReader) error) fu
 		}
 		return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
 			r := releaseReader{Folder: releasesOf(s, parsed.prefix), numbers: parsed.numbers, cmd: cmd}
-			if r.history, err = r.List(ctx); err != nil {
+			if r.list, err = r.List(ctx); err != nil {
 				return err
 			}
 			return run(ctx, r)
@@ -84,15 +84,15 @@ func (r releaseReader) first() (int64, error) {
 	switch {
 	case r.numbers[0] != 0:
 		return r.numbers[0], nil
-	case r.history.Current != 0:
-		return r.history.Current, nil
+	case r.list.Current != 0:
+		return r.list.Current, nil
 	}
 	return 0, &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("%q has no current release", r.Prefix), Hint: firstReleaseHint}
 }
 
 // releaseListing is the output of release list.
 type releaseListing struct {
-	release.History
+	release.List
 	Drift   []string          `json:"drift"`
 	Rollout *release.Progress `json:"rollout"`
 }
@@ -113,7 +113,7 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 			} else if err != nil {
 				return err
 			}
-			l := releaseListing{History: r.history, Drift: append([]string{}, drift...)}
+			l := releaseListing{List: r.list, Drift: append([]string{}, drift...)}
 			if l.Rollout, err = r.Rollout(ctx); cli.IsDenial(err) {
 				warnf(r.cmd, "listing the machines of the rollout requires a grant on --reports %s.", shell.Quote(r.Prefix))
 			} else if err != nil {

@@ -108,7 +108,7 @@ type plan struct {
 	tried       []*Endpoint // endpoints of earlier attempts
 	unconfirmed []*Endpoint // see Pool.unconfirmed
 
-	history       uint64    // the history ID in the position of a write with an ID; otherwise 0
+	lineageID     uint64    // the history ID in the position of a write with an ID; otherwise 0
 	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its lineage since
 }
 
@@ -157,7 +157,7 @@ func (c *call) acceptsLocked(e *Endpoint, s state) bool {
 	if s == excluded || (c.needsHealth && !e.isHealthy()) {
 		return false
 	}
-	confirmed := e.history == c.history && !e.reported.Before(c.reportedAfter)
+	confirmed := e.lineageID == c.lineageID && !e.reported.Before(c.reportedAfter)
 	return confirmed || !c.repeatsWrite()
 }
 
@@ -209,7 +209,7 @@ func (p *Pool) assignLocked(c *call, e *Endpoint) {
 	}
 	c.endpoint, e.pending[c] = e, struct{}{}
 	c.expected = p.mu.own.lineage.ID
-	c.recorded = c.history != 0 && c.history == e.history
+	c.recorded = c.lineageID != 0 && c.lineageID == e.lineageID
 	p.awaitResponseLocked(c)
 	c.assigned = c.waiting
 	p.monitorLocked(e)

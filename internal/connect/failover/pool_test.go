@@ -44,10 +44,10 @@ type member struct {
 	behind         atomic.Bool  // it fails the probes that ask whether it has caught up
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
-	history atomic.Uint64               // the history that probes report
-	offset  atomic.Uint64               // the offset that they report
-	refusal atomic.Pointer[fault.Fault] // the result of all calls but probes
-	id      atomic.Value                // the ID and position of the last call
+	lineageID atomic.Uint64               // the history that probes report
+	offset    atomic.Uint64               // the offset that they report
+	refusal   atomic.Pointer[fault.Fault] // the result of all calls but probes
+	id        atomic.Value                // the ID and position of the last call
 
 	lineage atomic.Pointer[lineage.Lineage] // nil for etcd and version 0.7
 	clients atomic.Int64                    // the size of the fleet that probes report
@@ -70,7 +70,7 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	}
 	if isProbe {
 		m.probes.Add(1)
-		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load(), Offset: m.offset.Load()}.String()))
+		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.lineageID.Load(), Offset: m.offset.Load()}.String()))
 		s.SetTrailer(heartbeatpb.ClientsTrailer(pace.Clients(m.clients.Load())))
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {

@@ -95,7 +95,7 @@ func (p *Pool) awaitReport(ctx context.Context, since time.Time, limit time.Dura
 
 // reportLocked records the position in the response to a probe.
 func (p *Pool) reportLocked(e *Endpoint, position requestid.Position) {
-	e.history, e.reported = position.History, time.Now()
+	e.lineageID, e.reported = position.History, time.Now()
 	p.mu.position.reported = e.reported
 	if known := &p.mu.position; position.History != known.History || position.Offset > known.Offset {
 		known.Position = position

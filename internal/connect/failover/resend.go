@@ -125,7 +125,7 @@ func (p *Pool) sendCopy(original *call, slow *Endpoint, limit time.Duration) (is
 	}
 	r, adopt := original.request.clone()
 	err := ErrUnavailable
-	if next, ok := p.repetitionOf(ctx, r, original.history, slow, nil); ok {
+	if next, ok := p.repetitionOf(ctx, r, original.lineageID, slow, nil); ok {
 		c := p.newCall(ctx, next, false)
 		err = r.send(c.ctx)
 		original.copies.sent = p.finish(c, err) != nil || original.copies.sent
@@ -143,13 +143,13 @@ func (p *Pool) sendCopy(original *call, slow *Endpoint, limit time.Duration) (is
 
 // repetitionOf plans another attempt of a read, or of a write with an ID in a history, after one at the endpoint former. It returns
 // false unless an endpoint that is not ignored shows that the cluster still has that history (R8).
-func (p *Pool) repetitionOf(ctx context.Context, r *request, history uint64, former, ignored *Endpoint) (_ plan, ok bool) {
+func (p *Pool) repetitionOf(ctx context.Context, r *request, lineageID uint64, former, ignored *Endpoint) (_ plan, ok bool) {
 	next := plan{conn: r.conn, request: r, awaits: aRead, tried: []*Endpoint{former}}
-	if history == 0 {
+	if lineageID == 0 {
 		return next, true
 	}
-	next.awaits, next.history, next.reportedAfter = aCommit, history, time.Now()
-	return next, p.renewPosition(ctx, ignored).History == history
+	next.awaits, next.lineageID, next.reportedAfter = aCommit, lineageID, time.Now()
+	return next, p.renewPosition(ctx, ignored).History == lineageID
 }
 
 // send makes one attempt of a unary call, and returns the result of that attempt and its copies.

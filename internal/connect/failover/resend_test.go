@@ -73,7 +73,7 @@ func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {
 			for _, m := range c.members {
 				m.clients.Store(5000)
 			}
-			c.reportHistory()
+			c.reportLineage()
 			c.holdElection()
 			_, before := c.received()
 			n := c.slowRead(30 * time.Second)

@@ -29,7 +29,7 @@ var memberFaults = map[string]func(*member) *atomic.Bool{
 func TestOneEndpoint_ReplacesAConnectionToAFailedMember(t *testing.T) {
 	for name, fault := range memberFaults {
 		simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
-			c.reportHistory()
+			c.reportLineage()
 			ended := c.watch()
 			fault(c.members[0]).Store(true)
 			if n := c.failures(put) + c.failures(get); n > 0 || c.dials.Load() != 2 {
@@ -77,7 +77,7 @@ func TestOneEndpoint_KeepsItsCallsWhileNoMemberWorks(t *testing.T) {
 func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFailedMember(t *testing.T) {
 	for name, fault := range memberFaults {
 		simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
-			c.reportHistory()
+			c.reportLineage()
 			fault(c.members[0]).Store(true)
 			for i := range 20 {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -110,7 +110,7 @@ func TestOneEndpoint_FinishesSeveralCallsInTimeWhileABalancerLosesSome(t *testin
 	for name, fault := range memberFaults {
 		for _, shuffled := range []bool{false, true} {
 			simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
-				c.reportHistory()
+				c.reportLineage()
 				c.shuffled.Store(shuffled)
 				fault(c.members[0]).Store(true)
 				failed := 0
@@ -130,7 +130,7 @@ func TestOneEndpoint_FinishesSeveralCallsInTimeWhileABalancerLosesSome(t *testin
 
 func TestOneEndpoint_FinishesSlowCallsWhileABalancerLosesSome(t *testing.T) {
 	simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
-		c.reportHistory()
+		c.reportLineage()
 		c.members[0].frozen.Store(true)
 		c.failures(get) // the pool finds out
 		for _, m := range c.members {

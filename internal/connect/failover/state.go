@@ -16,7 +16,7 @@ type evidence struct {
 	recovered time.Time     // when a probe last passed after such a response
 	overtaken time.Time     // when a health check last remained without a response, although a later one passed
 	roundTrip time.Duration // a decaying maximum of the durations of health checks
-	history   uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
+	lineageID uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
 	reported  time.Time     // when it last passed or returned a position
 
 	// From the checks of a proxy.
@@ -44,9 +44,9 @@ const (
 // stallTime is how long an endpoint is avoided after a timeout.
 const stallTime = 20 * time.Second
 
-// judge returns the state of an endpoint. silence is the time since anything has arrived on its connection, and history is the
+// judge returns the state of an endpoint. silence is the time since anything has arrived on its connection, and lineageID is the
 // ID in the pool's position.
-func judge(e *evidence, t timing, silence time.Duration, history uint64, now time.Time) state {
+func judge(e *evidence, t timing, silence time.Duration, lineageID uint64, now time.Time) state {
 	switch limit := e.probeLimit(); {
 	case !e.isHealthy() && (e.discovered || e.foreign):
 		return excluded
@@ -58,7 +58,7 @@ func judge(e *evidence, t timing, silence time.Duration, history uint64, now tim
 		return failing
 	case now.Sub(e.timedOut) < stallTime:
 		return stalled
-	case history != 0 && e.history != history:
+	case lineageID != 0 && e.lineageID != lineageID:
 		return unrecorded
 	case now.Sub(e.heard) > t.fresh:
 		return quiet

@@ -8,27 +8,27 @@ import (
 func TestJudge(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
-	const second, history = time.Second, 7
+	const second, lineageID = time.Second, 7
 	for name, c := range map[string]struct {
 		evidence evidence
 		silence  time.Duration
 		want     state
 	}{
-		"recent response":          {evidence{heard: now, history: history}, 0, working},
-		"old response":             {evidence{heard: ago(2 * second), history: history}, 2 * second, quiet},
+		"recent response":          {evidence{heard: now, lineageID: lineageID}, 0, working},
+		"old response":             {evidence{heard: ago(2 * second), lineageID: lineageID}, 2 * second, quiet},
 		"another history":          {evidence{heard: now}, 0, unrecorded},
 		"recent timeout":           {evidence{heard: now, timedOut: ago(second)}, 0, stalled},
-		"old timeout":              {evidence{heard: now, timedOut: ago(stallTime), history: history}, 0, working},
+		"old timeout":              {evidence{heard: now, timedOut: ago(stallTime), lineageID: lineageID}, 0, working},
 		"failed probe":             {evidence{failed: true, timedOut: now}, 0, failing},
 		"failed check":             {evidence{failed: true, problem: "no leader"}, 0, unhealthy},
 		"overdue probe":            {evidence{asked: ago(second), problem: "timeout"}, second, silent},
-		"probe behind traffic":     {evidence{asked: ago(second), heard: now, history: history}, 0, working},
-		"probe of a distant one":   {evidence{asked: ago(second), roundTrip: second / 4, history: history}, second, quiet},
+		"probe behind traffic":     {evidence{asked: ago(second), heard: now, lineageID: lineageID}, 0, working},
+		"probe of a distant one":   {evidence{asked: ago(second), roundTrip: second / 4, lineageID: lineageID}, second, quiet},
 		"discovered and unhealthy": {evidence{discovered: true, problem: "not checked yet"}, 0, excluded},
-		"discovered and healthy":   {evidence{discovered: true, heard: now, history: history}, 0, working},
+		"discovered and healthy":   {evidence{discovered: true, heard: now, lineageID: lineageID}, 0, working},
 		"foreign":                  {evidence{foreign: true, problem: "another cluster", asked: ago(second)}, second, excluded},
 	} {
-		if got := judge(&c.evidence, timingOf(situation{endpoints: 3}), c.silence, history, now); got != c.want {
+		if got := judge(&c.evidence, timingOf(situation{endpoints: 3}), c.silence, lineageID, now); got != c.want {
 			t.Errorf("%s: state %d, want %d", name, got, c.want)
 		}
 	}

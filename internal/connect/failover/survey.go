@@ -172,7 +172,7 @@ type reply struct {
 // bytes, which are inverted while authentication is enabled.
 func fingerprintOf(id lineage.ID) uint64 { return uninverted(binary.BigEndian.Uint64(id[:])) }
 
-func uninverted(history uint64) uint64 { return min(history, ^history) }
+func uninverted(lineageID uint64) uint64 { return min(lineageID, ^lineageID) }
 
 func replyOf(trailer metadata.MD) (r reply, position requestid.Position) {
 	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {

@@ -22,7 +22,7 @@ var (
 func join(l lineage.Lineage, members ...*member) {
 	for _, m := range members {
 		m.lineage.Store(&l)
-		m.history.Store(binary.BigEndian.Uint64(l.ID[:]))
+		m.lineageID.Store(binary.BigEndian.Uint64(l.ID[:]))
 		m.calls.Store(0)
 	}
 }

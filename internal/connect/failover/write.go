@@ -22,14 +22,14 @@ func (p *Pool) write(ctx context.Context, r *request) error {
 	given, _ := metadata.FromOutgoingContext(ctx)
 	hasID := slices.ContainsFunc(given[requestid.Header], func(id string) bool { return id != "" })
 	if texts := given[requestid.PositionHeader]; len(texts) > 0 {
-		history := requestid.ParsePosition(texts[0]).History
+		lineageID := requestid.ParsePosition(texts[0]).History
 		switch {
-		case history == 0 || !hasID:
-			history = 0
-		case history != p.Position(ctx).History:
+		case lineageID == 0 || !hasID:
+			lineageID = 0
+		case lineageID != p.Position(ctx).History:
 			return statusOf(fault.AttemptTooOld) // the members may have been replaced by some that ignore IDs
 		}
-		return p.writeOnce(ctx, history, r)
+		return p.writeOnce(ctx, lineageID, r)
 	}
 	for range 2 { // the first position may be outdated
 		position := p.Position(ctx)
@@ -49,9 +49,9 @@ func (p *Pool) write(ctx context.Context, r *request) error {
 }
 
 // writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a lineage (R8).
-func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error {
+func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) error {
 	deadline := time.Now().Add(repeatTimeout)
-	first, then, err := p.deliver(ctx, plan{request: r, awaits: aCommit, history: history})
+	first, then, err := p.deliver(ctx, plan{request: r, awaits: aCommit, lineageID: lineageID})
 	if isFault(err, fault.AttemptTooOld) {
 		p.expirePosition()
 	}
@@ -66,7 +66,7 @@ func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error 
 	}
 	var retry pause.Backoff
 	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, writeLimit); {
-		next, ok := p.repetitionOf(ctx, r, history, failed, failed)
+		next, ok := p.repetitionOf(ctx, r, lineageID, failed, failed)
 		if !ok {
 			break
 		}

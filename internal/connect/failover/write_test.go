@@ -16,9 +16,9 @@ import (
 )
 
 // reportHistory makes all members support request IDs, and lets the pool survey them and learn that.
-func (c *cluster) reportHistory() {
+func (c *cluster) reportLineage() {
 	for _, m := range c.members {
-		m.history.Store(1)
+		m.lineageID.Store(1)
 	}
 	_ = c.pool.AdmitWrite(c.t.Context()) // they agree
 	c.pool.Position(c.t.Context())
@@ -34,7 +34,7 @@ func (c *cluster) putOnce() error {
 
 func TestWrite_IsRepeatedWithItsID(t *testing.T) {
 	eachFault(t, 2, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
-		c.reportHistory()
+		c.reportLineage()
 		fault(0).Store(true)
 		began := time.Now()
 		if err := c.putOnce(); err != nil || time.Since(began) > 1500*time.Millisecond {
@@ -51,15 +51,15 @@ func TestWrite_IsRepeatedWithItsID(t *testing.T) {
 }
 
 func TestWrite_IsRepeatedOnlyInItsHistory(t *testing.T) {
-	for name, history := range map[string]uint64{"etcd": 0, "restored": 2} {
+	for name, lineageID := range map[string]uint64{"etcd": 0, "restored": 2} {
 		for _, frozen := range []bool{false, true} {
 			simulate(t, 3, func(t *testing.T, c *cluster) {
-				c.reportHistory()
+				c.reportLineage()
 				c.members[1].distance.Store(int64(time.Millisecond)) // its report comes last
 				c.members[2].refusal.Store(fault.Timeout)
 				c.members[0].frozen.Store(frozen)
 				c.members[0].refusal.Store(fault.Timeout)
-				c.members[1].history.Store(history)
+				c.members[1].lineageID.Store(lineageID)
 				if err := c.putOnce(); err == nil || c.members[1].calls.Load() > 0 {
 					t.Errorf("%s has received %d attempts: %v", name, c.members[1].calls.Load(), err)
 				}
@@ -87,7 +87,7 @@ func TestWrite_StaysUncertainUnlessItsOutcomeIsKnown(t *testing.T) {
 		fault.ResponseGone:     statusOf(fault.ResponseGone),
 	} {
 		simulate(t, 2, func(t *testing.T, c *cluster) {
-			c.reportHistory()
+			c.reportLineage()
 			c.members[0].refusal.Store(fault.Timeout)
 			c.members[1].refusal.Store(second)
 			if err := c.putOnce(); !errors.Is(err, want) {
@@ -99,10 +99,10 @@ func TestWrite_StaysUncertainUnlessItsOutcomeIsKnown(t *testing.T) {
 
 func TestWrite_RenewsAnOutdatedPosition(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, c *cluster) {
-		c.reportHistory()
+		c.reportLineage()
 		c.members[0].refusal.Store(fault.AttemptTooOld)
 		c.members[0].distance.Store(int64(time.Millisecond))
-		c.members[1].history.Store(2)
+		c.members[1].lineageID.Store(2)
 		if err := c.putOnce(); err != nil || c.pool.Position(t.Context()).History != 2 {
 			t.Errorf("position %v: %v", c.pool.Position(t.Context()), err)
 		}
@@ -111,7 +111,7 @@ func TestWrite_RenewsAnOutdatedPosition(t *testing.T) {
 
 func TestWrite_WaitsForASlowReportBeforeItsRepetition(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, c *cluster) {
-		c.reportHistory()
+		c.reportLineage()
 		c.members[0].refusal.Store(fault.Timeout)
 		c.members[1].distance.Store(int64(400 * time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
@@ -124,7 +124,7 @@ func TestWrite_WaitsForASlowReportBeforeItsRepetition(t *testing.T) {
 
 func TestWrite_IsCopiedIfItIsLost(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.reportHistory()
+		c.reportLineage()
 		c.members[0].losses.Store(1)
 		began := time.Now()
 		if err := c.putOnce(); err != nil || time.Since(began).Round(time.Millisecond) != writeLimit {
@@ -134,13 +134,13 @@ func TestWrite_IsCopiedIfItIsLost(t *testing.T) {
 }
 
 func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
-	for history, attempts := range []int64{1, 5} {
+	for lineageID, attempts := range []int64{1, 5} {
 		simulate(t, 1, func(t *testing.T, c *cluster) {
-			c.members[0].history.Store(uint64(history))
+			c.members[0].lineageID.Store(uint64(lineageID))
 			c.members[0].work.Store(int64(12 * time.Second))
 			began := time.Now()
 			if err := c.putOnce(); err != nil || time.Since(began) != 12*time.Second || c.members[0].calls.Load() != attempts {
-				t.Errorf("history %d: %d attempts in %v: %v", history, c.members[0].calls.Load(), time.Since(began), err)
+				t.Errorf("history %d: %d attempts in %v: %v", lineageID, c.members[0].calls.Load(), time.Since(began), err)
 			}
 		})
 	}
@@ -148,7 +148,7 @@ func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
 
 func TestWrite_StaysUncertainAfterACopy(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, c *cluster) {
-		c.reportHistory()
+		c.reportLineage()
 		c.members[0].work.Store(int64(2 * writeLimit))
 		c.members[1].losses.Store(1)
 		for _, m := range c.members {
@@ -171,7 +171,7 @@ func TestWrite_IsNotRepeatedByTheLibraryAfterAReset(t *testing.T) {
 
 func TestWrite_RenewsThePositionAfterAnIdleTime(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.reportHistory()
+		c.reportLineage()
 		c.members[0].distance.Store(int64(time.Millisecond))
 		c.members[0].offset.Store(0x77)
 		time.Sleep(5 * time.Second)

@@ -36,18 +36,18 @@ type follower struct {
 
 	revision atomic.Int64 // the revision of the copy; written with mu held
 
-	mu       longlock.Mutex // held during each step, and so while the callbacks of options run; protects all below
-	ended    bool
-	history  lineage.ID
-	created  bool
-	target   *check        // the check whose revision the copy must reach, or nil
-	waited   time.Duration // time spent on the target since the last event
-	deferred *check        // the latest check that has arrived meanwhile, or nil
-	isEager  bool          // Options.Probe has delivered meanwhile
+	mu        longlock.Mutex // held during each step, and so while the callbacks of options run; protects all below
+	ended     bool
+	lineageID lineage.ID
+	created   bool
+	target    *check        // the check whose revision the copy must reach, or nil
+	waited    time.Duration // time spent on the target since the last event
+	deferred  *check        // the latest check that has arrived meanwhile, or nil
+	isEager   bool          // Options.Probe has delivered meanwhile
 }
 
 func newFollower(store coord.Store, o Options, at position) *follower {
-	f := &follower{options: o, store: store, first: at, history: at.ID, failed: make(chan error, 1), again: time.NewTimer(time.Hour)}
+	f := &follower{options: o, store: store, first: at, lineageID: at.ID, failed: make(chan error, 1), again: time.NewTimer(time.Hour)}
 	f.again.Stop()
 	f.revision.Store(at.Revision)
 	return f
@@ -133,10 +133,10 @@ func (f *follower) aimAt(c check) error {
 	if c.err != nil {
 		return c.err
 	}
-	if !c.store.Continues(lineage.Position{Cluster: f.first.Cluster, ID: f.history, Revision: c.seen}) {
+	if !c.store.Continues(lineage.Position{Cluster: f.first.Cluster, ID: f.lineageID, Revision: c.seen}) {
 		return ErrReplaced
 	}
-	f.history, f.target = cmp.Or(f.history, c.store.ID), &c
+	f.lineageID, f.target = cmp.Or(f.lineageID, c.store.ID), &c
 	if revision := f.revision.Load(); revision >= c.store.Revision {
 		return f.apply(Update{Revision: revision})
 	}

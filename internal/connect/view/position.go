@@ -25,15 +25,15 @@ func (p *position) isReplacedBy(now lineage.Position) bool {
 }
 
 // restart reads all keys, and passes them to Options.Apply.
-func (p *position) restart(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
+func (p *position) restart(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
 	began := time.Now()
 	kvs, header, err := Read(ctx, store, o.Key, o.End, o.timeoutAt(store))
 	if err != nil {
 		return err
 	}
-	now := lineage.PositionOf(header, history)
+	now := lineage.PositionOf(header, lineageID)
 	reset := ResetTo(kvs, header.Revision)
-	reset.Header, reset.History, reset.Replaced = header, history, p.isReplacedBy(now)
+	reset.Header, reset.Lineage, reset.Replaced = header, lineageID, p.isReplacedBy(now)
 	if err := o.Apply(reset); err != nil {
 		return stop{err}
 	}
@@ -43,16 +43,16 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, hi
 }
 
 // resume keeps the position if it is valid in the store, and otherwise calls Options.Load.
-func (p *position) resume(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
+func (p *position) resume(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
 	header, err := currentHeader(ctx, store, o)
 	if err != nil {
 		return err
 	}
-	now := lineage.PositionOf(header, history)
+	now := lineage.PositionOf(header, lineageID)
 	if p.isReplacedBy(now) {
 		p.lost = ErrReplaced
 	}
-	if p.Revision != 0 && p.lost == nil && history.IsZero() {
+	if p.Revision != 0 && p.lost == nil && lineageID.IsZero() {
 		// Older releases of etcd omit the deletions of a watch's first revision if that is the compacted one.
 		limited, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
 		defer cancel()

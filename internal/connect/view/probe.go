@@ -62,7 +62,7 @@ func (fd *feed) probeLoop() error {
 		case <-fd.early:
 		}
 		last = time.Now()
-		if err := fd.probe(interval, periodic, n%historyProbes == 0); err != nil {
+		if err := fd.probe(interval, periodic, n%lineageProbes == 0); err != nil {
 			return err
 		}
 		n++
@@ -70,7 +70,7 @@ func (fd *feed) probeLoop() error {
 }
 
 // probe passes the position of the store to each follower. The next probe follows after interval.
-func (fd *feed) probe(interval time.Duration, periodic, withHistory bool) error {
+func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error {
 	all := fd.followers()
 	if len(all) == 0 {
 		return nil
@@ -86,7 +86,7 @@ func (fd *feed) probe(interval time.Duration, periodic, withHistory bool) error 
 		sent = time.Now()
 		reader := mostPatient(all)
 		var err error
-		at, err = readPosition(fd.ctx, fd.store, reader.options, withHistory)
+		at, err = readPosition(fd.ctx, fd.store, reader.options, withLineage)
 		if coord.Is(err, rpctypes.ErrPermissionDenied) {
 			reader.post(check{err: err})
 			return nil
@@ -129,13 +129,13 @@ func (fd *feed) heartbeat(interval time.Duration, periodic bool) (at lineage.Pos
 }
 
 // readPosition returns the position of the store according to a linearizable read.
-func readPosition(ctx context.Context, store coord.Store, o Options, withHistory bool) (lineage.Position, error) {
+func readPosition(ctx context.Context, store coord.Store, o Options, withLineage bool) (lineage.Position, error) {
 	header, err := currentHeader(ctx, store, o)
-	var history lineage.ID
-	if err == nil && withHistory {
-		history, err = historyOf(ctx, store, o.timeoutAt(store))
+	var lineageID lineage.ID
+	if err == nil && withLineage {
+		lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))
 	}
-	return lineage.PositionOf(header, history), err
+	return lineage.PositionOf(header, lineageID), err
 }
 
 // mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.

@@ -45,9 +45,9 @@ import (
 const (
 	progressInterval = 50 * time.Millisecond // first delay between the attempts to catch up with a probe
 
-	// historyProbes is the number of probes per comparison of the history ID. The comparison matters only behind a
+	// lineageProbes is the number of probes per comparison of the history ID. The comparison matters only behind a
 	// proxy, if a restored store has caught up with the old revision between two probes.
-	historyProbes = 5
+	lineageProbes = 5
 
 	pageBytes = 4 << 20
 )
@@ -66,8 +66,8 @@ type Update struct {
 	// Header is that of the response with the events. Follow sets it for resets and events.
 	Header *pb.ResponseHeader
 
-	// History is the store's history ID, or zero if that is unknown. Follow sets it for resets.
-	History lineage.ID
+	// Lineage is the store's history ID, or zero if that is unknown. Follow sets it for resets.
+	Lineage lineage.ID
 
 	// Replaced says that a reset comes from another store than the earlier updates, or from a restored one. A key that it
 	// lacks may then never have been deleted; see lineage.Gap.
@@ -201,9 +201,9 @@ func read(
 // session makes the copy valid, and follows the changes until something fails. It advances at.
 func session(ctx context.Context, store coord.Store, o Options, at *position) error {
 	// Read the history ID before the keys: a restore between the two then only causes a redundant reload.
-	var history lineage.ID
+	var lineageID lineage.ID
 	err := store.Budget.Admit(ctx, func() (err error) {
-		history, err = historyOf(ctx, store, o.timeoutAt(store))
+		lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))
 		return err
 	})
 	if err != nil {
@@ -213,10 +213,10 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	if o.Load != nil {
 		begin = at.resume
 	}
-	if err := begin(ctx, store, o, history); err != nil {
+	if err := begin(ctx, store, o, lineageID); err != nil {
 		return err
 	}
-	at.ID = cmp.Or(at.ID, history)
+	at.ID = cmp.Or(at.ID, lineageID)
 
 	f := newFollower(store, o, *at)
 	f.join(ctx)
@@ -241,8 +241,8 @@ func createRequest(key, end string, from int64) *pb.WatchCreateRequest {
 // ErrReplaced means that the revisions of the copy have another meaning in the store.
 var ErrReplaced = errors.New("the store was restored or replaced")
 
-// historyOf returns the history ID of the store, which is zero if the store has none or does not tell this user.
-func historyOf(ctx context.Context, store coord.Store, timeout time.Duration) (lineage.ID, error) {
+// lineageOf returns the history ID of the store, which is zero if the store has none or does not tell this user.
+func lineageOf(ctx context.Context, store coord.Store, timeout time.Duration) (lineage.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := pb.NewMaintenanceClient(store.Conn).Status(ctx, &pb.StatusRequest{})

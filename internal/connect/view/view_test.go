@@ -21,10 +21,10 @@ import (
 
 // hidingProxy is a store without keys whose watch stays open whatever happens to the cluster.
 type hidingProxy struct {
-	mu      sync.Mutex
-	header  *pb.ResponseHeader
-	history lineage.ID
-	stuck   bool // the watch reports no progress
+	mu        sync.Mutex
+	header    *pb.ResponseHeader
+	lineageID lineage.ID
+	stuck     bool // the watch reports no progress
 
 	probeReason string          // see resume.Ordering
 	keys        map[int64]int64 // the number of keys at a revision
@@ -39,7 +39,7 @@ func (p *hidingProxy) Invoke(_ context.Context, _ string, in, out any, _ ...grpc
 	case *pb.RangeResponse:
 		r.Header, r.Count = proto.CloneOf(p.header), p.keys[in.(*pb.RangeRequest).Revision]
 	case *pb.StatusResponse:
-		lineage.AddToStatus(r, lineage.Lineage{ID: p.history, Origin: lineage.Restored})
+		lineage.AddToStatus(r, lineage.Lineage{ID: p.lineageID, Origin: lineage.Restored})
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 		"other keys change": {func(p *hidingProxy) { p.header.Revision = 20 }, 1, 0},
 		"lower revision":    {func(p *hidingProxy) { p.header.Revision = 5 }, 2, 1},
 		"another cluster":   {func(p *hidingProxy) { p.header.ClusterId = 2 }, 2, 1},
-		"another history":   {func(p *hidingProxy) { p.history[0], p.header.Revision = 2, 20 }, 2, 1},
+		"another history":   {func(p *hidingProxy) { p.lineageID[0], p.header.Revision = 2, 20 }, 2, 1},
 		"stuck watch":       {func(p *hidingProxy) { p.stuck, p.header.Revision = true, 20 }, 2, 1},
 		"compaction": {func(p *hidingProxy) {
 			p.responses <- &pb.WatchResponse{Canceled: true, CompactRevision: 10}
@@ -104,7 +104,7 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 			p := &hidingProxy{
 				header:      &pb.ResponseHeader{ClusterId: 1, Revision: 10},
 				probeReason: rpctypes.ErrCompacted.Error(),
-				history:     lineage.ID{1},
+				lineageID:   lineage.ID{1},
 			}
 			time.AfterFunc(2500*time.Millisecond, func() {
 				p.mu.Lock()

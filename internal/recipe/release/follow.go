@@ -36,7 +36,7 @@ type Content struct {
 	Revision  int64
 	Release   int64 // 0 if the folder has none
 	Candidate bool
-	History   lineage.ID // of the store; zero if it is unknown
+	Lineage   lineage.ID // of the store; zero if it is unknown
 }
 
 // Handler is the program's side of Follow.
@@ -55,7 +55,7 @@ type Handler struct {
 	// Accepted, if not nil, receives each content that has passed Apply and Health, unless it is a candidate.
 	Accepted func(Content)
 
-	// Kept has the Keys that the program already has of the folder, if any, and their History.
+	// Kept has the Keys that the program already has of the folder, if any, and their Lineage.
 	Kept Content
 
 	// Withheld, if not nil, is called instead of Apply if the folder is empty, and the program's keys may not have been deleted.
@@ -96,7 +96,7 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	t := &Target{Name: cmp.Or(m.Target, f.Prefix), Prefixes: []string{f.Prefix}, Apply: p.apply, Done: p.done}
 	t.ApplyTimeout = cmp.Or(h.ApplyTimeout, DefaultApplyTimeout)
 	if p.hasKeys {
-		t.held = held{keys: map[string][]byte{}, history: h.Kept.History}
+		t.held = held{keys: map[string][]byte{}, lineageID: h.Kept.Lineage}
 		for name, value := range h.Kept.Keys {
 			t.held.keys[f.Prefix+name] = value
 		}
@@ -161,7 +161,7 @@ func needsGrant(denial error, permission string, subject grant.Subject) error {
 }
 
 func (p *program) contentOf(s *Snapshot) Content {
-	c := Content{Keys: map[string][]byte{}, Revision: s.Revision, Release: s.Release, Candidate: s.IsCandidate(), History: s.History}
+	c := Content{Keys: map[string][]byte{}, Revision: s.Revision, Release: s.Release, Candidate: s.IsCandidate(), Lineage: s.Lineage}
 	for key, value := range s.Keys {
 		c.Keys[key[len(p.prefix):]] = value
 	}

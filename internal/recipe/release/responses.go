@@ -32,7 +32,7 @@ type Edit struct {
 
 // Overview is the response that describes the releases of one folder.
 type Overview struct {
-	History
+	List
 	Rollout *Progress `json:"rollout,omitempty" doc:"The running rollout, if the caller may read the reports."`
 }
 

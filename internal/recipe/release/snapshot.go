@@ -16,7 +16,7 @@ type Snapshot struct {
 	Selection
 	Keys     map[string][]byte // the values are shared, and must not be modified
 	Revision int64
-	History  lineage.ID     // zero if the store has none
+	Lineage  lineage.ID     // zero if the store has none
 	Source   lineage.Source // of the target's data, as far as this process has seen it
 	Reset    bool           // the keys were read again since the last snapshot
 	Err      error          // the selection could not be read, so Apply must not use the keys
@@ -32,7 +32,7 @@ type Snapshot struct {
 // held is what a target has apart from a candidate.
 type held struct {
 	keys      map[string][]byte // nil if there are none, or if they are unknown
-	history   lineage.ID        // of the store that had them
+	lineageID lineage.ID        // of the store that had them
 	source    lineage.Source
 	displaced bool // a candidate was tried since
 }
@@ -45,7 +45,7 @@ func (h *held) receive(s *Snapshot) (restored bool) {
 	if h.source == lineage.SameSource && s.replaced {
 		h.source = lineage.OtherSource
 	}
-	h.source = cmp.Or(h.source, lineage.SourceOf(h.history, s.History))
+	h.source = cmp.Or(h.source, lineage.SourceOf(h.lineageID, s.Lineage))
 	// A candidate does not show that the folder has keys. But a target that knows no earlier ones has only the folder to go back to.
 	if len(s.Keys) > 0 && (!s.IsCandidate() || (h.source == lineage.UnknownSource && h.keys == nil)) {
 		h.source = lineage.SameSource
@@ -55,7 +55,7 @@ func (h *held) receive(s *Snapshot) (restored bool) {
 	gap := lineage.Gap{Missing: len(s.Keys) == 0 && h.keys != nil, Source: h.source}
 	restored = h.displaced && !s.IsCandidate() && s.Err == nil && gap.Decide() != lineage.Apply
 	if restored {
-		s.Keys, s.History = h.keys, h.history
+		s.Keys, s.Lineage = h.keys, h.lineageID
 	}
 	return restored
 }
@@ -66,7 +66,7 @@ func (h *held) record(s *Snapshot, failure error) {
 	case s.IsCandidate():
 		h.displaced = true
 	case failure == nil && len(s.Keys) > 0:
-		*h = held{keys: s.Keys, history: s.History, source: h.source}
+		*h = held{keys: s.Keys, lineageID: s.Lineage, source: h.source}
 	case failure == nil && h.source != lineage.OtherSource:
 		*h = held{source: h.source}
 	}

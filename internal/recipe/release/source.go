@@ -53,13 +53,13 @@ type source struct {
 }
 
 type prefixView struct {
-	prefix   string
-	keys     map[string][]byte
-	revision int64 // 0: not read yet
-	history  lineage.ID
-	failed   bool
-	current  time.Time     // keys contains all changes made before this time
-	probe    chan struct{} // capacity 1: requests a later time for current
+	prefix    string
+	keys      map[string][]byte
+	revision  int64 // 0: not read yet
+	lineageID lineage.ID
+	failed    bool
+	current   time.Time     // keys contains all changes made before this time
+	probe     chan struct{} // capacity 1: requests a later time for current
 }
 
 // A reader is what one target has not yet taken from the source.
@@ -165,7 +165,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	}
 	var old map[string][]byte // after a reset, the previous keys that its events have not listed yet
 	if u.Reset {
-		old, v.keys, v.history = v.keys, map[string][]byte{}, u.History
+		old, v.keys, v.lineageID = v.keys, map[string][]byte{}, u.Lineage
 	}
 	var changed []*mvccpb.KeyValue
 	for _, e := range u.Events {
@@ -283,7 +283,7 @@ func (s *source) take(t *Target) (*Snapshot, time.Time) {
 		target: t, replaced: r.replaced, changed: changed, asOf: math.MaxInt64,
 	}
 	for _, in := range r.inputs {
-		taken.History, taken.asOf = in.view.history, min(taken.asOf, in.view.revision)
+		taken.Lineage, taken.asOf = in.view.lineageID, min(taken.asOf, in.view.revision)
 		for key, value := range in.view.keys {
 			if !strings.HasPrefix(key, in.prefix) {
 				continue

@@ -16,8 +16,8 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
-// History is the retained releases of a folder.
-type History struct {
+// List is the retained releases of a folder.
+type List struct {
 	Current    int64     `json:"current" doc:"0: none."`
 	Unfinished bool      `json:"unfinished" doc:"The folder contains only a part of the current release."`
 	Releases   []Release `json:"releases" doc:"Newest first."`
@@ -81,9 +81,9 @@ func (l log) find(number int64) (record, error) {
 }
 
 // List returns the retained releases.
-func (f Folder) List(ctx context.Context) (History, error) {
+func (f Folder) List(ctx context.Context) (List, error) {
 	l, err := f.readLog(ctx)
-	h := History{Current: l.Current, Unfinished: len(l.Unwritten) > 0, Releases: []Release{}}
+	h := List{Current: l.Current, Unfinished: len(l.Unwritten) > 0, Releases: []Release{}}
 	for _, number := range l.numbers() {
 		h.Releases = append(h.Releases, l.records[number].Release)
 	}
