@@ -156,7 +156,7 @@ func (c *meteredConn) Invoke(ctx context.Context, method string, in, out any, o 
 }
 
 func listReleases(r *request, f release.Folder) (o release.Overview, err error) {
-	if o.History, err = f.List(r.Context()); err != nil {
+	if o.List, err = f.List(r.Context()); err != nil {
 		return o, err
 	}
 	if o.Rollout, err = f.Rollout(r.Context()); coord.Denied(err) {

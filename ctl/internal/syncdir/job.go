@@ -105,7 +105,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 	j.logCandidate(s.logf, keys.Selection)
 	u := update{
 		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
-		origin: originOf(keys.History, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,
+		origin: originOf(keys.Lineage, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,
 		snapshotKeeps: func(recorded lineage.Source) (bool, error) { return keys.Keeps(ctx, recorded) },
 		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
 			j.usesServices.Store(true)

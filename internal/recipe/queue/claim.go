@@ -99,7 +99,7 @@ func (q *queue) ackRound(_ context.Context, requests []*ackCall) []*ackCall {
 
 // Renew makes a claim last for ttl from now.
 func (m *Module) Renew(ctx context.Context, c Caller, name string, r Receipt, ttl time.Duration) error {
-	q, ctx := m.queue(name), coord.WithReserve(ctx)
+	q, ctx := m.queue(name), coord.WithQuotaReserve(ctx)
 	return unlessGone(q.workerLeases.commit(ctx, c.Store, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		return q.ifClaimed(r, kv.Put(q.of(claims, r.id), []byte(r.String()), lease(ttl)))
 	}))
@@ -150,7 +150,7 @@ func (m *Module) Release(ctx context.Context, c Caller, name string, r Receipt, 
 	if job.Attempts >= job.AttemptsMax {
 		result = Released{Dead: true}
 	}
-	ctx = coord.WithReserve(ctx)
+	ctx = coord.WithQuotaReserve(ctx)
 	return result, unlessGone(q.workerLeases.commit(ctx, c.Store, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		ops := []kv.Op{kv.Put(q.of(jobs, r.id), job.encode(), 0)}
 		if result.Dead {

@@ -114,7 +114,7 @@ func (q *queue) takeRound(untilArrival context.Context, workers []*takeCall) []*
 // claim tries to give each worker its job. A worker stays unfinished if another host was faster, or if the job
 // turns out to be dead.
 func (q *queue) claim(ctx context.Context, s coord.Store, workers []*takeCall) {
-	began, ctx := time.Now(), coord.WithReserve(ctx)
+	began, ctx := time.Now(), coord.WithQuotaReserve(ctx)
 	attempts := make([]*Claim, len(workers))
 	written, err := q.workerLeases.commit(ctx, s, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		txn := &pb.TxnRequest{}

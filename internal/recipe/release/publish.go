@@ -109,7 +109,7 @@ func (f Folder) publishLocked(ctx context.Context, proposal Proposal) (Result, e
 		return Result{}, err
 	}
 	if proposal.Restores != 0 { // the bad release may be what has filled the quota
-		ctx = coord.WithReserve(ctx)
+		ctx = coord.WithQuotaReserve(ctx)
 	}
 	w, err := f.lock(ctx)
 	if err != nil {
@@ -357,7 +357,7 @@ func (p *publisher) withdraw(ctx context.Context, cause error) {
 	if ctx.Err() != nil {
 		p.record.Status, p.record.Reason = Aborted, "its command was interrupted"
 	}
-	ctx = coord.WithReserve(context.WithoutCancel(ctx))
+	ctx = coord.WithQuotaReserve(context.WithoutCancel(ctx))
 	_, err := p.commit(ctx, &pb.TxnRequest{}, f.putRecord(p.record), kv.Delete(f.key(rolloutKey)))
 	if errors.Is(err, errLockLost) {
 		l, _ := f.readLog(ctx) // it only improves the reason
@@ -387,7 +387,7 @@ func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
 		r.Reason += " by " + user
 	}
 	running := f.isRunning(l.rollout)
-	ctx, cancel := context.WithTimeout(coord.WithReserve(ctx), f.Timeout)
+	ctx, cancel := context.WithTimeout(coord.WithQuotaReserve(ctx), f.Timeout)
 	defer cancel()
 	deletions := []kv.Op{kv.Delete(f.key(rolloutKey)), kv.Delete(f.key(lockKey))}
 	response, err := f.Store.KV.Txn(ctx, kv.If(running, append(deletions, f.putRecord(r))...))

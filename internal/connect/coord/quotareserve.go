@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
 
-// WithReserve returns the context of writes that may exceed the quota of their prefix by a small reserve.
-func WithReserve(ctx context.Context) context.Context {
+// WithQuotaReserve returns the context of writes that may exceed the quota of their prefix by a small reserve.
+func WithQuotaReserve(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, quotaclass.ReserveHeader, "1")
 }
