@@ -71,7 +71,32 @@ func (v fleetVariant) measure(ctx context.Context, h *target) (all []measure, _ 
 		}
 		expired += n
 	}
-	return append(all, unfinished, measure{name: "leases of running machines that expired", unit: failures, value: expired}), nil
+	left, err := f.countDepartures(ctx)
+	return append(all, unfinished,
+		measure{name: "instances and reports of running machines that were deleted", unit: failures, value: left},
+		measure{name: "leases that expired, including those of abandoned attempts", unit: failures, value: expired},
+	), err
+}
+
+// countDepartures returns how many keys of instances and reports have been deleted since the start.
+func (f *fleet) countDepartures(ctx context.Context) (n float64, _ error) {
+	const end = "/kvorum/services/end-of-benchmark"
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	_, putErr := f.operator.Put(ctx, end, "")
+	if _, err := f.operator.Delete(ctx, end); err != nil || putErr != nil {
+		return 0, errors.Join(putErr, err)
+	}
+	for r := range f.operator.Watch(ctx, "/kvorum/", clientv3.WithPrefix(), clientv3.WithRev(1), clientv3.WithFilterPut()) {
+		for _, e := range r.Events {
+			if key := string(e.Kv.Key); key == end {
+				return n, nil
+			} else if !strings.HasPrefix(key, "/kvorum/releases/") {
+				n++
+			}
+		}
+	}
+	return 0, errors.New("the history of the instances is incomplete")
 }
 
 // start starts the machines. Except in a storm, each process waits for those of the previous one.

@@ -118,7 +118,7 @@ func (w *watchSender) fleetDelay() time.Duration {
 	if w.heartbeats == nil {
 		return 0
 	}
-	return w.fleet.clients().Gather()
+	return w.fleet.clients().EventDelay()
 }
 
 // pause returns after a delay, or when the response to a heartbeat needs a progress notification.

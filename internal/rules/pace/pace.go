@@ -16,8 +16,13 @@ const (
 	slackMax       = 4500 * time.Millisecond
 	slackPerClient = 6 * time.Millisecond
 
-	// gatherMax allows a member ten rounds of renewals a second.
-	gatherMax = 100 * time.Millisecond
+	// A member confirms renewals in rounds, which cost as much as several renewals each. So a round lasts up to gatherMax. From
+	// gatherClients on, it is full sooner and gets shorter again, since clients judge the member's load by its delay.
+	gatherMax, gatherMin = 300 * time.Millisecond, 100 * time.Millisecond
+	gatherClients        = 1000
+
+	// eventDelayMax allows a stream ten messages with events a second.
+	eventDelayMax = 100 * time.Millisecond
 
 	// spacingPerClient allows the whole fleet about 1,000 repetitions a second.
 	spacingPerClient = time.Millisecond
@@ -44,7 +49,13 @@ func (n Clients) Timeout(usual time.Duration) time.Duration { return usual + 8*n
 func (n Clients) Heartbeat() time.Duration { return n.Slack() * 3 / 4 }
 
 // Gather returns how long a member may delay a periodic renewal, to confirm it together with others.
-func (n Clients) Gather() time.Duration { return n.Slack() / (slackMax / gatherMax) }
+func (n Clients) Gather() time.Duration {
+	full := gatherMax * gatherClients / time.Duration(max(n, gatherClients))
+	return min(n.Slack()/(slackMax/gatherMax), max(full, gatherMin))
+}
+
+// EventDelay returns how long a member may delay events that closely follow others, to send them together.
+func (n Clients) EventDelay() time.Duration { return n.Slack() / (slackMax / eventDelayMax) }
 
 // Spacing returns the average time between the repetitions of one client.
 func (n Clients) Spacing() time.Duration { return n.excess() * spacingPerClient }
