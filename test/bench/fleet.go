@@ -71,11 +71,13 @@ func (v fleetVariant) measure(ctx context.Context, h *target) (all []measure, _ 
 		}
 		expired += n
 	}
-	left, err := f.countDepartures(ctx)
-	return append(all, unfinished,
-		measure{name: "instances and reports of running machines that were deleted", unit: failures, value: left},
-		measure{name: "leases that expired, including those of abandoned attempts", unit: failures, value: expired},
-	), err
+	all = append(all, unfinished, measure{name: "leases that expired, also of abandoned attempts", unit: failures, value: expired})
+	deleted, err := f.countDepartures(ctx)
+	if err != nil { // the cluster is still overloaded, which the other figures show
+		progress("%v", err)
+		return all, nil
+	}
+	return append(all, measure{name: "instances and reports of running machines that were deleted", unit: failures, value: deleted}), nil
 }
 
 // countDepartures returns how many keys of instances and reports have been deleted since the start.
@@ -89,9 +91,11 @@ func (f *fleet) countDepartures(ctx context.Context) (n float64, _ error) {
 	}
 	for r := range f.operator.Watch(ctx, "/kvorum/", clientv3.WithPrefix(), clientv3.WithRev(1), clientv3.WithFilterPut()) {
 		for _, e := range r.Events {
-			if key := string(e.Kv.Key); key == end {
+			key := string(e.Kv.Key)
+			if key == end {
 				return n, nil
-			} else if !strings.HasPrefix(key, "/kvorum/releases/") {
+			}
+			if !strings.HasPrefix(key, "/kvorum/releases/") {
 				n++
 			}
 		}

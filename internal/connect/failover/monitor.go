@@ -52,14 +52,26 @@ func (p *Pool) monitor(e *Endpoint) {
 		switch failed, leave := p.examine(p.ctx, e); {
 		case leave:
 			p.mu.Lock()
-			isSilent := p.stateLocked(e) == silent
-			e.abandonLocked(func(c *call) bool { return !c.needsNoLeader || isSilent })
+			p.leaveLocked(e)
 			p.mu.Unlock()
 		case failed != nil:
 			p.considerSpare(e, failed)
 			wait += p.budget.Spend(slack) // no endpoint works, so all clients are searching
 		}
 	}
+}
+
+// leaveLocked moves the calls of an endpoint that has failed a probe while another one works.
+func (p *Pool) leaveLocked(e *Endpoint) {
+	t, isSilent := p.timingLocked(), p.stateLocked(e) == silent
+	e.abandonLocked(func(c *call) bool {
+		// An application's call has an endpoint probed early, when it may only be slow. Moving the background calls of a large
+		// fleet for that would overload the other members, so they keep their own patience.
+		if isSilent && time.Since(e.passed) < t.slackOf(c) {
+			return false
+		}
+		return !c.needsNoLeader || isSilent
+	})
 }
 
 // nextProbeLocked returns when an endpoint has to be probed, unless a heartbeat shows before then that it works.

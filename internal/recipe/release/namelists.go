@@ -102,7 +102,7 @@ func (l listing) answers(r *rollout) bool {
 
 // readListing looks a machine up in the name lists. It returns ErrStale if the rollout has ended.
 func (f Folder) readListing(ctx context.Context, r *rollout, machine string) (listing, error) {
-	ctx, cancel := context.WithTimeout(ctx, f.Store.Budget.Clients().Timeout(f.Timeout))
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
 	name := services.Line(machine)
 	found, err := f.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(f.listKey(r.Stage, r.listOf(name)))})

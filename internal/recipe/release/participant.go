@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -302,17 +303,21 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 		p.awaitRevision(ctx, changed)
 	}
 	p.hasSelected = true
+	// All machines of a stage make these reads. If each took a slow response for a failed member, they would overload the others.
+	ctx, folder := failover.Background(ctx), p.folder
+	folder.Timeout = folder.Store.Budget.Clients().Timeout(folder.Timeout)
+
 	s, denied := p.get()
 	if !denied && s.revision < changed {
 		var err error
-		if s, err = p.folder.readState(ctx); err != nil && !isDenial(err) {
+		if s, err = folder.readState(ctx); err != nil && !isDenial(err) {
 			return Selection{}, err
 		}
 		s.listing = p.set(s, isDenial(err), isDenial(err)).listing
 	}
 	// A change of the folder reaches all machines at once. Those that wait for their turn apply it as unselected machines.
 	if s.needsListing(p.machine) && !p.waitsForTurn.Load() {
-		l, err := p.folder.readListing(ctx, s.rollout, p.machine)
+		l, err := folder.readListing(ctx, s.rollout, p.machine)
 		if err != nil {
 			return Selection{}, err
 		}
@@ -326,9 +331,9 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 		p.trial = machines.Trial{}
 	}
 	if !slices.Equal(d.pages, p.pages) {
-		changes, err := p.folder.loadValues(ctx, blobs{}, d.pages)
+		changes, err := folder.loadValues(ctx, blobs{}, d.pages)
 		if err != nil {
-			return Selection{assignment: d.assignment}, p.folder.explainMissing(ctx, s, err)
+			return Selection{assignment: d.assignment}, folder.explainMissing(ctx, s, err)
 		}
 		p.pages, p.changes = d.pages, changes
 	}
