@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/listen"
+	"github.com/kvorum/kvorum/metric"
 )
 
 // upstreamTLS returns the source of TLS configurations for connections to members, or nil if TLS is not
@@ -73,7 +74,7 @@ func (l *listeners) close() {
 	}
 }
 
-func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
+func openListeners(ctx context.Context, o Options, registry *metric.Registry) (_ *listeners, err error) {
 	revoked := new(revocations)
 	address, credentials, err := clientListener(o, revoked)
 	if err != nil {
@@ -81,6 +82,7 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 	}
 	options := listen.Options{
 		Credentials: credentials,
+		Metrics:     registry, // the number of connections paces a large fleet
 		Rejected: func(remote net.Addr, err error) {
 			o.Logger.Warn("rejected connection on client endpoint", "remote-addr", fmt.Sprint(remote), "error", err)
 		},
@@ -105,6 +107,7 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 			return nil, fmt.Errorf("--metrics-addr: %w", err)
 		}
 		options.KeepAll = true
+		options.Metrics = nil
 		if l.metrics, err = listen.Listen(ctx, []url.URL{*u}, options); err != nil {
 			return nil, fmt.Errorf("--metrics-addr: %w", err)
 		}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 	"github.com/kvorum/kvorum/tracing"
 )
@@ -124,12 +125,13 @@ func Run(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, up.Close()) }()
-	l, err := openListeners(ctx, o)
+	registry := new(metric.Registry)
+	l, err := openListeners(ctx, o, registry)
 	if err != nil {
 		return err
 	}
 	defer l.close()
-	return serve(ctx, o, up, l)
+	return serve(ctx, o, up, l, registry)
 }
 
 func openUpstream(o Options, dialer *resolve.Dialer) (*upstream.Upstream, error) {

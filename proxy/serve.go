@@ -26,8 +26,7 @@ import (
 )
 
 // serve serves until ctx ends or something fails.
-func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) error {
-	registry := new(metric.Registry)
+func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, registry *metric.Registry) error {
 	ns := namespace.Prefix(o.Namespace)
 	memory := memoryLimits(o)
 	calls := newMembers(up, memory, o)

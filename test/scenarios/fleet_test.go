@@ -55,20 +55,25 @@ func (c *cluster) startProxy(namespace string) string {
 
 // crowd gives each member the connections of a thousand idle clients.
 func (c *cluster) crowd() {
-	const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // with empty settings
 	for _, m := range c.members {
-		for range 1000 {
-			conn, err := c.sockets.Dial(c.t.Context(), "tcp", strings.TrimPrefix(m.url, "http://"))
-			must(c.t, err)
-			c.t.Cleanup(func() { conn.Close() })
-			_, err = io.WriteString(conn, preface)
-			must(c.t, err)
-		}
+		c.crowdAt(m.url)
 	}
-	time.Sleep(time.Second)
 	if n := c.total("kvorum_client_connections"); n < 3000 {
 		c.t.Fatalf("the members have only %v connections", n)
 	}
+}
+
+// crowdAt opens the connections of a thousand idle clients to one URL.
+func (c *cluster) crowdAt(url string) {
+	const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // with empty settings
+	for range 1000 {
+		conn, err := c.sockets.Dial(c.t.Context(), "tcp", strings.TrimPrefix(url, "http://"))
+		must(c.t, err)
+		c.t.Cleanup(func() { conn.Close() })
+		_, err = io.WriteString(conn, preface)
+		must(c.t, err)
+	}
+	time.Sleep(time.Second)
 }
 
 // total returns the sum of a metric over all members.
@@ -214,6 +219,26 @@ func TestProxy_ForwardsTheHeartbeatsOfItsClients(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if r, err := c.all.Get(within(t), endpoint); err != nil || r.Count != 1 {
 			t.Errorf("the instance has not returned: %v", err)
+		}
+	})
+}
+
+func TestProxy_PacesTheFleetThatOnlyItCanSee(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		url := c.startProxy("")
+		c.crowdAt(url)
+		const machines, seconds = 8, 30
+		for i := range machines {
+			c.machine(strconv.Itoa(i), c.program("", url))
+			time.Sleep(100 * time.Millisecond)
+		}
+		time.Sleep(10 * time.Second)
+		const messages = `grpc_server_msg_received_total{grpc_method="Watch"`
+		before := c.total(messages)
+		time.Sleep(seconds * time.Second)
+		// In a small fleet, each machine would send a heartbeat every second.
+		if n := c.total(messages) - before; n == 0 || n > machines*seconds/3 || c.total(expiredLeases) > 0 {
+			t.Errorf("the members have received %v messages, and %v leases have expired", n, c.total(expiredLeases))
 		}
 	})
 }

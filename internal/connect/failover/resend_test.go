@@ -84,6 +84,36 @@ func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {
 	}
 }
 
+func TestLargeFleet_KeepsItsStreamAtAMemberThatWasSlowForACall(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		for _, m := range c.members {
+			m.clients.Store(5000)
+		}
+		c.failures(get)
+		s, err := pb.NewWatchClient(c.ActiveConnection()).Watch(Background(t.Context()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() { ended <- s.RecvMsg(new(pb.WatchResponse)) }()
+		for _, m := range c.members {
+			c.failures(get)
+			m.frozen.Store(true)
+			for range c.members { // one of them reaches the slow member, and moves
+				if _, err := c.Do(t.Context(), get); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(time.Second)
+			m.frozen.Store(false)
+			time.Sleep(2 * probeTimeout)
+		}
+		if len(ended) > 0 {
+			t.Errorf("the stream has ended: %v", <-ended)
+		}
+	})
+}
+
 func TestReconnecting_IsNotChargedWithoutASpare(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		for _, m := range c.members {

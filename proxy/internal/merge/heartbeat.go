@@ -1,11 +1,13 @@
 package merge
 
 import (
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 )
 
@@ -56,7 +58,9 @@ func (w *Watches) forwardHeartbeats(g *group) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(g.heartbeats) > 0 {
+		gathered := w.gatherHeartbeats(g)
 		batch, combined := g.takeHeartbeats()
+		combined.Periodic = combined.Periodic && !gathered // the member must not delay them again
 		var r *heartbeatpb.Response
 		if main := g.main; main != nil {
 			w.mu.Unlock()
@@ -70,6 +74,18 @@ func (w *Watches) forwardHeartbeats(g *group) {
 		w.respondToHeartbeats(batch, r)
 	}
 	g.forwarding = false
+}
+
+// gatherHeartbeats waits for further heartbeats of a large fleet, and reports whether it has. A member sees only one client in the
+// proxy, so it would confirm each request in a round of its own. w.mu is held, and released meanwhile.
+func (w *Watches) gatherHeartbeats(g *group) bool {
+	delay := w.options.Clients().Gather()
+	if delay == 0 || len(g.clients) == 1 || slices.ContainsFunc(g.heartbeats, func(h clientHeartbeat) bool { return !h.request.Periodic }) {
+		return false
+	}
+	w.mu.Unlock()
+	defer w.mu.Lock()
+	return pause.For(w.ctx, delay)
 }
 
 // takeHeartbeats removes as many heartbeats from the queue as fit into one request, but at least one.
