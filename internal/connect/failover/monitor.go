@@ -67,7 +67,7 @@ func (p *Pool) leaveLocked(e *Endpoint) {
 	e.abandonLocked(func(c *call) bool {
 		// An application's call has an endpoint probed early, when it may only be slow. Moving the background calls of a large
 		// fleet for that would overload the other members, so they keep their own patience.
-		if isSilent && time.Since(e.passed) < t.slackOf(c) {
+		if isSilent && time.Since(e.heard) < t.slackOf(c) {
 			return false
 		}
 		return !c.needsNoLeader || isSilent

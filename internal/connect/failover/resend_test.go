@@ -98,14 +98,13 @@ func TestLargeFleet_KeepsItsStreamAtAMemberThatWasSlowForACall(t *testing.T) {
 		go func() { ended <- s.RecvMsg(new(pb.WatchResponse)) }()
 		for _, m := range c.members {
 			c.failures(get)
-			m.frozen.Store(true)
+			m.distance.Store(int64(2 * time.Second))
 			for range c.members { // one of them reaches the slow member, and moves
 				if _, err := c.Do(t.Context(), get); err != nil {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(time.Second)
-			m.frozen.Store(false)
+			m.distance.Store(0)
 			time.Sleep(2 * probeTimeout)
 		}
 		if len(ended) > 0 {
