@@ -5,7 +5,7 @@
 export CGO_ENABLED := 0
 
 GO       ?= go
-CAMPAIGN  = KVORUM_TIER=campaign $(GO) test -count=1 -timeout 0
+CAMPAIGN  = KVORUM_TIER=campaign $(GO) test -tags process -count=1 -timeout 0
 CRASH    ?= 300
 FUZZTIME ?= 10s
 SEED     ?= 1
@@ -28,10 +28,10 @@ PACKAGE = GOTOOLCHAIN=go$(shell cat .go-version) $(GO) run -C tools ./release -o
 #   - internal/testenv checks the signals that children inherit, and the C library reserves one of them.
 #   - The others have no concurrency.
 RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|ctl/internal/bench|kvorumtest|archive|internal/testenv|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
-RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
+RACE_PACKAGES = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
 
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
-RACE = -race -tags invariants,pebblegozstd $(RACE_PACKAGES)
+RACE = -race -tags process,invariants,pebblegozstd $(RACE_PACKAGES)
 
 .PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce release release-upload rename vm
 
@@ -45,10 +45,11 @@ check: vet tools-test ## required for every commit: format, vet, staticcheck, im
 # For another system and processor, vet compiles all dependencies again, which takes half as long without optimization.
 vet: bin/staticcheck ## format, vet and staticcheck
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "run gofmt -w on:" $$unformatted; exit 1; }
+	$(GO) vet -tags process ./...
 	$(GO) vet ./...
-	$(GO) vet -tags invariants $$(git grep -l '^//go:build.*invariants' -- '*.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
-	GOOS=darwin GOARCH=arm64 $(GO) vet -gcflags='all=-N -l -dwarf=false' $$($(GO) list ./... | grep -v /test/)
-	bin/staticcheck ./...
+	$(GO) vet -tags process,invariants $$(git grep -l '^//go:build.*invariants' -- '*.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
+	GOOS=darwin GOARCH=arm64 $(GO) vet -tags process -gcflags='all=-N -l -dwarf=false' $$($(GO) list ./... | grep -v /test/)
+	bin/staticcheck -tags process ./...
 
 tools-test:
 	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./fulltier ./release ./rename
@@ -60,8 +61,8 @@ h2spec: ## the conformance tests of HTTP/2 for package rpc
 	$(GO) build -C tools -o ../bin/h2spec github.com/summerwind/h2spec/cmd/h2spec
 	$(GO) test -count=1 ./rpc -run TestH2spec -h2spec $(CURDIR)/bin/h2spec
 
-test: ## the quick tier, which needs only Go
-	$(GO) test ./...
+test: ## the quick tier with its process tests, which needs only Go
+	$(GO) test -tags process ./...
 
 full: ## what the full tier adds to the quick one; needs root, curl, iproute2, nftables and the Git history
 	@$(MAKE) --no-print-directory --keep-going --jobs $(FULL:%=full-%)
@@ -192,7 +193,7 @@ promises: ## checks that the references of test/promises are what the releases p
 	$(CAMPAIGN) ./test/promises -run TestReleases $(if $(RECORD),-record)
 
 crash: ## real processes that are killed, for CRASH seconds
-	KVORUM_TIER=full $(GO) test ./test/crash -count=1 -timeout 0 -v -duration $(CRASH)s
+	KVORUM_TIER=full $(GO) test -tags process ./test/crash -count=1 -timeout 0 -v -duration $(CRASH)s
 
 upgrade: ## rolling upgrades from all earlier versions to this one
 	$(CAMPAIGN) ./test/crash -run TestUpgrade -v

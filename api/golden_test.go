@@ -23,14 +23,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
-
-	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // TestGolden repeats recorded requests and compares the responses with etcd's. Each file
 // begins with an empty store. To record the responses of etcd again:
 //
-//	go test ./api -run Golden -server /path/to/etcd -rewrite
+//	go test -tags process ./api -run Golden -server /path/to/etcd -rewrite
 func TestGolden(t *testing.T) {
 	files, err := filepath.Glob("testdata/golden/*.txt")
 	if err != nil || len(files) == 0 {
@@ -38,17 +36,14 @@ func TestGolden(t *testing.T) {
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			var to target
-			if process.Reference() {
-				etcd := process.Start(t, process.Options{})
-				to = target{url: etcd.ClientURL(), conn: etcd.Dial(t)}
-			} else {
-				to = newMember(t, Options{}).target
-			}
+			to := newGoldenTarget(t)
 			datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string { return to.run(t, d) })
 		})
 	}
 }
+
+// newGoldenTarget starts the server for one script. With the test flag -server, it starts that program instead.
+var newGoldenTarget = func(t *testing.T) target { return newMember(t, Options{}).target }
 
 // target is a server that scripts talk to.
 type target struct {

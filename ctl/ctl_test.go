@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // timeoutVariable is set to a long timeout by default, for tests on a busy
@@ -40,26 +40,6 @@ func (c longTimeoutTests) Run() int {
 	return c.M.Run()
 }
 
-// TestScripts runs each script in testdata with a new server, whose address is
-// in the environment.
-func TestScripts(t *testing.T) {
-	testscript.Run(t, testscript.Params{
-		Dir: "testdata",
-		Setup: func(env *testscript.Env) error {
-			server := process.Start(env.T().(testing.TB), process.Options{Flags: []string{"--bcrypt-cost=4"}})
-			env.Setenv("KVORUM_ENDPOINTS", server.ClientAddr)
-			env.Setenv("ADDR", server.ClientAddr)
-			env.Setenv(timeoutVariable, os.Getenv(timeoutVariable))
-			return nil
-		},
-	})
-}
-
-// TestOffline runs the scripts that need no server.
-func TestOffline(t *testing.T) {
-	testscript.Run(t, testscript.Params{Dir: "testdata/offline"})
-}
-
 func TestHelp_HasSummaryAndExample(t *testing.T) {
 	for _, called := range []string{"kvorum", Etcdctl, Etcdutl} {
 		root := New(called)
@@ -79,3 +59,6 @@ func TestHelp_HasSummaryAndExample(t *testing.T) {
 		}
 	}
 }
+
+// timeout is generous, for a busy machine.
+const timeout = 2 * time.Minute

@@ -1,3 +1,5 @@
+//go:build process
+
 package ctl
 
 import (
@@ -13,9 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
-
-// timeout is generous, for a busy machine.
-const timeout = 2 * time.Minute
 
 // A runningCommand runs in a goroutine until it ends or is interrupted.
 type runningCommand struct {

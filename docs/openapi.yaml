@@ -1,4 +1,4 @@
-# Generated from the server's routes by: go test ./test/docs -run TestOpenAPI -update
+# Generated from the server's routes by: go test -tags process ./test/docs -run TestOpenAPI -update
 openapi: 3.0.3
 info:
   description: Members and proxies serve all paths. A request without a body of its own also accepts its parameters as a form or a JSON object in the body. Unknown parameters are rejected.

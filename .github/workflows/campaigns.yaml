@@ -23,7 +23,7 @@ jobs:
           - .ci/run helm && make kubernetes
           - .ci/run full && make campaign-tests PACKAGES=./test/crash
           - .ci/run full && make campaign-tests PACKAGES=./test/reference
-          - .ci/run full && make campaign-tests PACKAGES="$(go list ./... | grep -vE '/test/(vm|compat|crash|reference|mutants|world)$' | xargs)"
+          - .ci/run full && make campaign-tests PACKAGES="$(go list -tags process ./... | grep -vE '/test/(vm|compat|crash|reference|mutants|world)$' | xargs)"
           - .ci/run fuzz
           - make packages-reproduce
           - make mutants

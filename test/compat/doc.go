@@ -12,10 +12,10 @@
 //
 // To record the responses of a real etcd:
 //
-//	KVORUM_TIER=campaign go test ./test/compat -server PATH -rewrite
+//	KVORUM_TIER=campaign go test -tags process ./test/compat -server PATH -rewrite
 //
 // The v2 API is compared with etcd 3.4.23, whose responses are in testdata/v2.
 // v2Differences lists the allowed differences. To record these responses:
 //
-//	go test ./test/compat -run TestV2Etcd34 -etcd34 PATH -rewrite
+//	go test -tags process ./test/compat -run TestV2Etcd34 -etcd34 PATH -rewrite
 package compat

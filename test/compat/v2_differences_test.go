@@ -1,3 +1,5 @@
+//go:build process
+
 package compat
 
 const ignoredBody = "400 json cluster index=0\n" +

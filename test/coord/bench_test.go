@@ -1,3 +1,5 @@
+//go:build process
+
 package coord
 
 import (
@@ -13,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// Run all benchmarks with a fixed number of jobs: go test ./test/coord -run - -bench . -benchtime 20000x
+// Run all benchmarks with a fixed number of jobs: go test -tags process ./test/coord -run - -bench . -benchtime 20000x
 
 const benchJob = "0123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789"
 

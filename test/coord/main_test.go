@@ -1,3 +1,5 @@
+//go:build process
+
 // Package coord tests locks, elections and queues with real servers, commands and clients.
 package coord
 

@@ -1,3 +1,5 @@
+//go:build process
+
 package crash
 
 import (
@@ -17,7 +19,7 @@ import (
 // and measures how long writes fail: from the kill to the first response to a put
 // that was sent after it, over one client at each member.
 //
-//	go test ./test/crash -run '^$' -bench Outage -benchtime 30x
+//	go test -tags process ./test/crash -run '^$' -bench Outage -benchtime 30x
 func BenchmarkOutage(b *testing.B) {
 	c := &cluster{t: b}
 	c.bootstrap(3)
@@ -65,7 +67,7 @@ func BenchmarkOutage(b *testing.B) {
 // BenchmarkEnd stops the leader of a cluster with etcd's default timeouts while
 // clients write, and measures how long that takes.
 //
-//	go test ./test/crash -run '^$' -bench End -benchtime 30x
+//	go test -tags process ./test/crash -run '^$' -bench End -benchtime 30x
 func BenchmarkEnd(b *testing.B) {
 	c := &cluster{t: b}
 	c.bootstrap(3)
@@ -95,7 +97,7 @@ const awayEntries = 100_000
 // the restarted member needs to apply them: by a snapshot, as with etcd's
 // default settings, and by entries alone.
 //
-//	go test ./test/crash -run '^$' -bench CatchUp -benchtime 3x -timeout 0
+//	go test -tags process ./test/crash -run '^$' -bench CatchUp -benchtime 3x -timeout 0
 func BenchmarkCatchUp(b *testing.B) {
 	for _, by := range []struct {
 		name  string

@@ -1,3 +1,5 @@
+//go:build process
+
 package crash
 
 import (
@@ -274,7 +276,7 @@ func TestIdempotencyKey_IsIgnoredWhileTheFormatIsHeld(t *testing.T) {
 // IDs and one without. Each has its own processes, so its CPU time includes its flushes and compactions. An iteration
 // makes 25,000 puts in each; from the 16th on, new records displace old ones.
 //
-//	go test ./test/crash -run - -bench RequestIDs -benchtime 32x
+//	go test -tags process ./test/crash -run - -bench RequestIDs -benchtime 32x
 func BenchmarkRequestIDs(b *testing.B) {
 	const puts = 25_000
 	flags := []string{"--quota-backend-bytes=-1"}

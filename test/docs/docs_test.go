@@ -1,4 +1,5 @@
-// Package docs runs what the documentation tells readers to type.
+//go:build process
+
 package docs
 
 import (

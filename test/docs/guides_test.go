@@ -1,3 +1,5 @@
+//go:build process
+
 package docs
 
 import (
@@ -269,4 +271,13 @@ func TestGuides_ReportCommandsThatDoNotRun(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestReadme_StopsABadChange(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	section, _ := cutSection(t, read(t, "../../README.md"), releaseTitle)
+	r := newDevReader(t)
+	r.follow(t, steps(section))
+	r.run(t, `test "$(cat web2/pool)" = 10`)
 }

@@ -1,3 +1,5 @@
+//go:build process
+
 package docs
 
 import (
@@ -34,7 +36,7 @@ func TestOpenAPI(t *testing.T) {
 		}
 	}
 	if stored, err := os.ReadFile(path); err != nil || !bytes.Equal(stored, served) {
-		t.Errorf("%s is not current: run go test ./test/docs -run %s -update (%v)", path, t.Name(), err)
+		t.Errorf("%s is not current: run go test -tags process ./test/docs -run %s -update (%v)", path, t.Name(), err)
 	}
 }
 

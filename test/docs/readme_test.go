@@ -7,21 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // releaseTitle is the section of the README that runs commands in the background.
 const releaseTitle = "Stop a bad change at the first machine"
-
-func TestReadme_StopsABadChange(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	section, _ := cutSection(t, read(t, "../../README.md"), releaseTitle)
-	r := newDevReader(t)
-	r.follow(t, steps(section))
-	r.run(t, `test "$(cat web2/pool)" = 10`)
-}
 
 // TestReadme_ExamplesRun runs the README's other examples with no other program than a shell. TestCommands_Run repeats
 // them with the real curl.

@@ -1,69 +1,18 @@
+//go:build process
+
 package docs
 
 import (
 	"bytes"
-	"context"
-	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
 )
-
-// An omission names commands by how they begin, and says why no test runs them.
-type omission struct{ begin, reason string }
-
-// notRun are the commands that TestCommands_Run does not run. Of kvorum's own
-// ones, it checks the subcommand and the flags.
-var notRun = []omission{
-	{"kvorum server", "checked by config check; other tests start servers in every way"},
-	{"kvorum dev", "runs until it is interrupted"},
-	{"kvorum witness", "runs until it is interrupted"},
-	{"kvorum watch", "runs until it is interrupted"},
-	{"curl -N", "runs until it is interrupted"},
-	{"kvorum member add", "a member that does not start stops the others' changes; test/crash adds members"},
-	{"kvorum member promote", "needs a member that joins"},
-	{"kvorum member remove", "needs several members"},
-	{"kvorum cert rotate --join", "needs several members; test/crash rotates a CA with the printed commands"},
-	{"kvorum follow", "needs a cluster that follows another one"},
-	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
-	{"kvorum recover", "needs the data of stopped members"},
-	{"kvorum restore --", "needs backups of the time or revision in the document"},
-	{"curl --cacert", "needs a secured cluster; TestGuides gives curl these arguments"},
-	{"kvorum --endpoints http", "needs a second cluster"},
-	{"kvorum apply old.yaml", "TestGuides_RestoreOnePrefix runs it"},
-	{"kvorum --user shop put /other", "fails, as the document says"},
-
-	{"export", "the test sets these variables itself"},
-	{"CGO_ENABLED=0 go", "the test has built the program"},
-	{"helm", "needs Kubernetes; make helm tests the chart"},
-	{"git", "needs the public repository"},
-	{"make", "takes minutes; make packages-reproduce builds the packages twice, and the tools have tests"},
-	{"diff dist", "make packages-reproduce builds the packages twice"},
-	{"sha256sum", "needs the packages, or the name of a backup"},
-	{"zstd", "needs the name of a backup"},
-	{"age", "needs the name of a backup"},
-	{"sudo", "make packages-test installs the packages"},
-	{"apt", "make packages-test installs the packages"},
-	{"systemctl", "make packages-test starts the units"},
-	{"chown", "needs the user of the packages"},
-	{"echo", "changes the configuration of the packages"},
-	{"printf", "changes the configuration of the packages"},
-	{"docker", "needs containers; make packages-test runs the image"},
-	{"skopeo", "needs a registry"},
-	{"kubectl", "needs Kubernetes; make kubernetes tests the manifests"},
-	{"aws", "needs a bucket of AWS"},
-}
 
 // own finds kvorum's commands, also behind sudo or within other commands.
 var own = regexp.MustCompile(`(?:^|&& |-- |sudo |\()(kvorum|etcdctl|etcdutl)((?: "[^"]*"| '[^']*'| [^&|<>)\s'"]+)+)`)
@@ -117,78 +66,6 @@ func TestCommands_Run(t *testing.T) {
 	}
 }
 
-// A reader types commands on a machine with a server, whose files are all in one directory.
-type reader struct {
-	shell     string
-	dir, work string
-	server    *process.Server
-	env       []string          // of the shell: at first that of root on the server's machine
-	clientEnv []string          // of a machine on which nothing is configured
-	here      *strings.Replacer // from the places and numbers in the documents to those of the test
-}
-
-// newShell returns a reader who has installed the programs, but has no server yet.
-func newShell(t *testing.T, shell string) *reader {
-	t.Helper()
-	r := &reader{shell: shell, dir: t.TempDir()}
-	bin := filepath.Join(r.dir, "bin")
-	if err := os.MkdirAll(bin, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"kvorum", "etcdctl", "etcdutl"} {
-		if err := os.Symlink(process.Binary(t), filepath.Join(bin, name)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	r.clientEnv = append(os.Environ(), "PATH="+bin+":"+r.dir+":"+os.Getenv("PATH"), "HOME="+r.dir,
-		"KVORUM_COMMAND_TIMEOUT=1m", "KVORUM_DIAL_TIMEOUT=1m")
-	r.work = r.dir
-	return r
-}
-
-// newReader returns a reader with a server that has TLS and automatic backups.
-func newReader(t *testing.T, shell string) *reader {
-	t.Helper()
-	r := newShell(t, shell)
-	peer := "https://" + port.Free(t) // https: it makes its own certificates
-	data := filepath.Join(r.dir, "var/lib/kvorum/m1")
-	server := process.Start(t, process.Options{DataDir: data, TLS: true, Flags: []string{
-		"--enable-v2=true", "--bcrypt-cost=4", "--backup-to=" + filepath.Join(r.dir, "mnt/backups"),
-		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
-	}})
-	r.server = server
-	r.env = append(slices.Clone(r.clientEnv), "XDG_STATE_HOME="+filepath.Join(r.dir, "var/lib"),
-		"KVORUM_ENDPOINTS="+server.ClientURL(), "ETCDCTL_ENDPOINTS="+server.ClientURL(), "KVORUM_BACKUP_TO="+filepath.Join(r.dir, "mnt/backups"),
-		"KVORUM_USER=root", "KVORUM_PASSWORD=secret", "ETCDCTL_USER=root", "ETCDCTL_PASSWORD=secret")
-	r.here = strings.NewReplacer(
-		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
-		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
-		"10 minutes ago", "3", "/shop/ --at 2", "/shop/ --at 3", "4711", "2", "sleep 5", "true")
-	return r
-}
-
-// addExampleData creates the keys, backup and files that the documents take for granted.
-func (r *reader) addExampleData(t *testing.T) {
-	t.Helper()
-	r.write(t, "etc/kvorum.yaml", "name: m1\n")
-	r.run(t, "kvorum put /config/colour blue && kvorum put /shop/colour blue && kvorum backup now")
-}
-
-// write creates an executable file below the reader's directory.
-func (r *reader) write(t *testing.T, name, content string) {
-	t.Helper()
-	name = filepath.Join(r.dir, name)
-	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	// A concurrent fork would inherit the open file, which then could not be executed.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	if err := os.WriteFile(name, []byte(content), 0o755); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // begin makes a new working directory, and removes the users of the document before.
 func (r *reader) begin(t *testing.T) {
 	t.Helper()
@@ -197,40 +74,6 @@ func (r *reader) begin(t *testing.T) {
 		kvorum auth disable
 		for user in $(kvorum user list); do kvorum user delete $user; done
 		for role in $(kvorum role list); do kvorum role delete $role; done`)
-}
-
-// run runs a command, which must succeed.
-func (r *reader) run(t *testing.T, text string) {
-	t.Helper()
-	if _, err := r.try(t.Context(), r.env, text); err != nil {
-		t.Error(err)
-	}
-}
-
-// try runs a command, and returns its standard output. If it asks, the answer is "secret".
-func (r *reader) try(ctx context.Context, env []string, text string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	var problems strings.Builder
-	cmd := r.command(ctx, env, text)
-	cmd.Stdin, cmd.Stderr = strings.NewReader("secret\nsecret\n"), &problems
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("%s\n%w: %s%s", text, err, out, &problems)
-	}
-	return string(out), err
-}
-
-// start starts a command that runs until the test ends.
-func (r *reader) start(t *testing.T, env []string, text string) *launch.Child {
-	t.Helper()
-	return launch.Start(t, r.command(context.Background(), env, "exec "+text))
-}
-
-func (r *reader) command(ctx context.Context, env []string, text string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, r.shell, "-c", r.here.Replace(text))
-	cmd.Dir, cmd.Env = r.work, env
-	return cmd
 }
 
 // check asks the program whether it knows the subcommand and flags of a command.

@@ -147,7 +147,7 @@ func checkGenerated(t *testing.T, path, name, want string) {
 		return
 	}
 	if !*update {
-		t.Errorf("%s: %s are not current: run go test ./test/docs -run %s -update", path, name, t.Name())
+		t.Errorf("%s: %s are not current: run go test -tags process ./test/docs -run %s -update", path, name, t.Name())
 		return
 	}
 	if err := os.WriteFile(path, []byte(before+begin+want+end+after), 0o644); err != nil {

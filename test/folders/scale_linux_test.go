@@ -1,6 +1,8 @@
+//go:build process
+
 // Package folders measures the time and memory of large folders and hostile documents:
 //
-//	KVORUM_TIER=campaign go test -v ./test/folders
+//	KVORUM_TIER=campaign go test -tags process -v ./test/folders
 package folders
 
 import (

@@ -1,3 +1,5 @@
+//go:build process
+
 package kubernetes
 
 import (
@@ -29,7 +31,7 @@ var objects = flag.Int("objects", 20_000, "how many config maps of 10 KB Benchma
 // test/bench. read-s is the time in which it waited for pages of config maps, and cpu-s the
 // CPU time of the server below it.
 //
-//	PATH=bin/kube/bin:$PATH go test ./test/kubernetes -run - -bench CacheFill -objects 100000
+//	PATH=bin/kube/bin:$PATH go test -tags process ./test/kubernetes -run - -bench CacheFill -objects 100000
 //
 // The Makefile says how to install kube-apiserver.
 func BenchmarkCacheFill(b *testing.B) {

@@ -31,7 +31,8 @@ func TestMutants(t *testing.T) {
 					t.Fatal(err)
 				}
 				binary := filepath.Join(t.TempDir(), "suite.test")
-				build := command(t, root, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", o.write(t), "-o", binary, "./"+s.dir)
+				build := command(t, root, "go", "test", "-c", "-tags=process", "-vet=off", "-ldflags=-s -w",
+					"-overlay", o.write(t), "-o", binary, "./"+s.dir)
 				if out, err := build.CombinedOutput(); err != nil {
 					t.Fatalf("%v\n%s", err, out)
 				}

@@ -1,3 +1,5 @@
+//go:build process
+
 package promises
 
 import (
@@ -62,7 +64,7 @@ var versions = []struct {
 // TestData opens what each earlier version has stored, and compares the content with what that
 // version answered itself. The files are made by
 //
-//	go test ./test/promises -run TestData -old DIRECTORY
+//	go test -tags process ./test/promises -run TestData -old DIRECTORY
 func TestData(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

@@ -20,7 +20,7 @@
 //
 // To check only some scripts, name them:
 //
-//	KVORUM_TIER=full go test ./test/promises -run TestReference/scripts -scripts 'queues|locks'
+//	KVORUM_TIER=full go test -tags process ./test/promises -run TestReference/scripts -scripts 'queues|locks'
 //
 // # When a line is missing
 //
@@ -52,5 +52,5 @@
 // their references. Only the probes whose inputs differ from testdata/recorded.sha256 run. With -scripts, the lines of
 // other scripts stay, and that file is not updated, so the full tier still runs those probes.
 //
-//	KVORUM_TIER=full go test ./test/promises -run TestReleases -record
+//	KVORUM_TIER=full go test -tags process ./test/promises -run TestReleases -record
 package promises

@@ -75,6 +75,7 @@ type pkg struct {
 	Imports    []string
 	Deps       []string
 
+	TestGoFiles, XTestGoFiles []string
 	TestImports, XTestImports []string
 }
 
@@ -88,16 +89,29 @@ func nameOf(path string) string {
 	return strings.TrimPrefix(path, module+"/")
 }
 
-var listPackages = sync.OnceValues(func() ([]byte, error) {
-	list := exec.Command("go", "list", "-buildvcs=false", "-json=ImportPath,Dir,Doc,GoFiles,Imports,Deps,TestImports,XTestImports", "./...")
-	list.Dir = root
-	list.Env = testenv.CallerEnviron()
-	return list.Output()
-})
+// A listing runs "go list" once, and returns its output.
+type listing func() ([]byte, error)
+
+var withProcessTests, withoutProcessTests = newListing(processTag), newListing("")
+
+func newListing(tags string) listing {
+	return sync.OnceValues(func() ([]byte, error) {
+		list := exec.Command("go", "list", "-buildvcs=false", "-tags="+tags,
+			"-json=ImportPath,Dir,Doc,GoFiles,Imports,Deps,TestGoFiles,XTestGoFiles,TestImports,XTestImports", "./...")
+		list.Dir = root
+		list.Env = testenv.CallerEnviron()
+		return list.Output()
+	})
+}
 
 func packages(t *testing.T) []pkg {
 	t.Helper()
-	out, err := listPackages()
+	return withProcessTests.packages(t)
+}
+
+func (l listing) packages(t *testing.T) []pkg {
+	t.Helper()
+	out, err := l()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -262,7 +276,7 @@ func TestClient_LinksNoServer(t *testing.T) {
 // TestTests_AreIsolated checks that tests import package testenv, directly or not, if they start programs or test code
 // that reads variables.
 func TestTests_AreIsolated(t *testing.T) {
-	all := packages(t)
+	all := slices.Concat(withProcessTests.packages(t), withoutProcessTests.packages(t))
 	deps := map[string][]string{}
 	for _, p := range all {
 		deps[p.ImportPath] = p.Deps

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build process && unix
 
 package services
 

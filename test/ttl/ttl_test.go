@@ -1,3 +1,5 @@
+//go:build process
+
 // Package ttl tests keys that expire, with the command put and by HTTP, at members and proxies.
 package ttl
 

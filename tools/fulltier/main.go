@@ -41,7 +41,8 @@ func arguments(module fs.FS, group string) (string, error) {
 	if len(dirs) == 0 {
 		return "", fmt.Errorf("the group %s has no tests: update tools/fulltier/groups.go", group)
 	}
-	return fmt.Sprintf("%s -run=^(%s)$ %s", groupFlags[group], strings.Join(tests, "|"), strings.Join(dirs, " ")), nil
+	flags := "-tags=process " + groupFlags[group]
+	return fmt.Sprintf("%s -run=^(%s)$ %s", flags, strings.Join(tests, "|"), strings.Join(dirs, " ")), nil
 }
 
 // readSuites returns the suites of a module by directory, such as "./test/crash".

@@ -29,7 +29,7 @@ func TestArguments_SelectWhatDependsOnTheTier(t *testing.T) {
 		"testdata/_test.go":  "not Go",
 	})
 	const want = " -run=^(TestFull|TestNested|TestHelper|TestOne|TestTwo|TestMethod|TestRuns)$ ./direct ./helper ./main ./method ./variable"
-	if got, err := arguments(module, busy); got != groupFlags[busy]+want || err != nil {
+	if got, err := arguments(module, busy); got != "-tags=process "+groupFlags[busy]+want || err != nil {
 		t.Errorf("got %s (%v), want %s", got, err, want)
 	}
 }

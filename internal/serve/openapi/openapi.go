@@ -76,7 +76,7 @@ type response struct {
 type object = map[string]any
 
 const (
-	heading = "# Generated from the server's routes by: go test ./test/docs -run TestOpenAPI -update\n"
+	heading = "# Generated from the server's routes by: go test -tags process ./test/docs -run TestOpenAPI -update\n"
 
 	introduction = "Members and proxies serve all paths. A request without a body of its own also accepts its " +
 		"parameters as a form or a JSON object in the body. Unknown parameters are rejected."

@@ -1,3 +1,3 @@
-package auth
+package main
 
 import _ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests from their caller

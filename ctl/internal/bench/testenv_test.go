@@ -1,0 +1,3 @@
+package bench
+
+import _ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests from their caller

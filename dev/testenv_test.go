@@ -1,0 +1,3 @@
+package dev
+
+import _ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests from their caller
