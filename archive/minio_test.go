@@ -30,7 +30,6 @@ func startMinIO(t *testing.T) string {
 	const user, password = "backups", "backups-secret"
 	t.Setenv("AWS_ACCESS_KEY_ID", user)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", password)
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_CONFIG_FILE", os.DevNull)
 	address := port.Free(t)
 	server := exec.Command(program, "server", "--quiet", "--address", address, t.TempDir())

@@ -41,7 +41,11 @@ func TestExitCodes(t *testing.T) {
 		{line: "get a --cacert=/no/such/file", kvorum: 128, etcdctl: 128},
 	} {
 		for called, want := range map[string]int{"kvorum": test.kvorum, Etcdctl: test.etcdctl} {
-			code, _, stderr := runCommand(called, test.stdin, strings.Fields(test.line)...)
+			args := strings.Fields(test.line)
+			if !strings.Contains(test.line, "--endpoints") {
+				args = append(args, "--endpoints=127.0.0.1:1") // a server of this machine may use the default
+			}
+			code, _, stderr := runCommand(called, test.stdin, args...)
 			if code != want {
 				t.Errorf("%s %s: exit code %d, want %d (%s)", called, test.line, code, want, stderr)
 			}

@@ -28,5 +28,11 @@ func TestScripts(t *testing.T) {
 
 // TestOffline runs the scripts that need no server.
 func TestOffline(t *testing.T) {
-	testscript.Run(t, testscript.Params{Dir: "testdata/offline"})
+	testscript.Run(t, testscript.Params{
+		Dir: "testdata/offline",
+		Setup: func(env *testscript.Env) error {
+			env.Setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1") // a server of this machine may use the default
+			return nil
+		},
+	})
 }

@@ -12,6 +12,7 @@ import (
 )
 
 func execute(t *testing.T, root *cobra.Command, line string) (code int, stdout, stderr string) {
+	t.Setenv("KVORUM_ENDPOINTS", "127.0.0.1:1") // a server of this machine may use the default
 	var out, errs strings.Builder
 	root.SetArgs(strings.Fields(line))
 	root.SetOut(&out)

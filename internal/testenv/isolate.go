@@ -2,6 +2,9 @@ package testenv
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -28,6 +31,7 @@ func init() {
 		return
 	}
 	registerFlags()
+	forbidDNS()
 	// Without a test flag, the binary plays another program, as in a script of testscript.
 	runsTests := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.") })
 	if runsTests && (os.Getenv(isolatedVariable) == "" || os.Getenv(TierVariable) != "") {
@@ -47,7 +51,18 @@ func isolate() {
 	}
 	setenv("TZ", "UTC")
 	time.Local = time.UTC
+	setenv("AWS_EC2_METADATA_DISABLED", "true") // or a client without credentials asks a link-local address for some
 	isolateProcess()
+}
+
+// errDNS is the cause of each failed lookup in a test binary.
+var errDNS = errors.New("tests do not query the machine's DNS servers")
+
+// forbidDNS limits the default resolver to the hosts file, so that an example name in a test causes no query and never
+// resolves to another machine. A test with its own DNS server uses its own resolver.
+func forbidDNS() {
+	net.DefaultResolver.PreferGo = true
+	net.DefaultResolver.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, errDNS }
 }
 
 func setenv(name, value string) {

@@ -2,6 +2,7 @@ package testenv
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -28,6 +29,24 @@ func TestIsolate_ChildrenInheritNothing(t *testing.T) {
 	out, err := report(t, "ETCD_NAME=a", "https_proxy=b", "TZ=Asia/Tokyo", TierVariable+"=full")
 	if want := "0022\nSigIgn:\t0000000000000000\n[] UTC\n<nil> UTC b\n"; err != nil || !strings.Contains(out, want) {
 		t.Errorf("got %s(%v), want %s", out, err, want)
+	}
+}
+
+func TestIsolate_AsksNoOtherHost(t *testing.T) {
+	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
+		t.Error("the AWS SDK may ask the metadata service")
+	}
+	if net.DefaultResolver.Dial == nil {
+		t.Fatal("the default resolver uses the machine's DNS servers")
+	}
+	if _, err := net.LookupHost("m1.invalid"); err == nil {
+		t.Error("an example name resolves")
+	}
+	if _, err := net.DefaultResolver.Dial(t.Context(), "udp", "127.0.0.1:1"); err != errDNS {
+		t.Errorf("the resolver connects: %v", err)
+	}
+	if _, err := net.LookupHost("localhost"); err != nil {
+		t.Error(err)
 	}
 }
 

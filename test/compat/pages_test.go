@@ -41,7 +41,7 @@ func TestWebPagesAreRefused(t *testing.T) {
 		{"GET", s.ClientURL() + "/debug/pprof/cmdline", "", ""},
 		{"GET", metrics + "/metrics", "", ""},
 		{"GET", s.PeerURL() + "/members", "", ""},
-		{"POST", s.PeerURL() + "/members", text, `{"name":"page","peerURLs":["http://203.0.113.1:2380"]}`},
+		{"POST", s.PeerURL() + "/members", text, `{"name":"page","peerURLs":["http://127.0.0.1:1"]}`},
 	}
 	port := s.ClientAddr[strings.IndexByte(s.ClientAddr, ':'):]
 	for _, page := range []struct {

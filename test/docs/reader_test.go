@@ -6,12 +6,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -107,6 +109,7 @@ func newReader(t *testing.T, shell string) *reader {
 		"KVORUM_USER=root", "KVORUM_PASSWORD=secret", "ETCDCTL_USER=root", "ETCDCTL_PASSWORD=secret")
 	r.here = strings.NewReplacer(
 		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
+		"10.0.0.1:2380", port.Free(t), "10.0.0.2:2380", port.Free(t),
 		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
 		"10 minutes ago", "3", "/shop/ --at 2", "/shop/ --at 3", "4711", "2", "sleep 5", "true")
 	return r
@@ -163,7 +166,41 @@ func (r *reader) start(t *testing.T, env []string, text string) *launch.Child {
 }
 
 func (r *reader) command(ctx context.Context, env []string, text string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, r.shell, "-c", r.here.Replace(text))
+	text = r.here.Replace(text)
+	cmd := exec.CommandContext(ctx, r.shell, "-c", text)
 	cmd.Dir, cmd.Env = r.work, env
+	if address := foreignAddress(text); address != "" {
+		cmd.Err = fmt.Errorf("%s does not belong to the test: let reader.here replace it", address) // the command never starts
+	}
 	return cmd
+}
+
+var (
+	defaultPort = regexp.MustCompile(`[\w.-]+:(2379|2380)\b`)
+	urlHost     = regexp.MustCompile(`\bhttps?://[\w.-]+`)
+)
+
+// foreignAddress returns an address in a command that may be that of a real server, or "": one with a default port, or a
+// URL whose host is not a loopback address. Other example addresses, such as those of instances, are only stored.
+func foreignAddress(command string) string {
+	for _, u := range urlHost.FindAllString(command, -1) {
+		if !loopback.Only(u) {
+			return u
+		}
+	}
+	return defaultPort.FindString(command)
+}
+
+func TestReader_RecognizesForeignAddresses(t *testing.T) {
+	for command, want := range map[string]string{
+		"curl http://127.0.0.1:23790/api/v1/services/web/n1 -d addr=10.0.0.1:80": "",
+		"kvorum --endpoints https://10.0.0.1:443 status":                         "https://10.0.0.1",
+		"curl http://localhost:8000 https://example.com/":                        "https://example.com",
+		"curl localhost:2379/version":                                            "localhost:2379",
+		"kvorum rejoin --join m2:2380":                                           "m2:2380",
+	} {
+		if got := foreignAddress(command); got != want {
+			t.Errorf("%s: got %q, want %q", command, got, want)
+		}
+	}
 }

@@ -38,6 +38,9 @@ func TestReadme_ExamplesRun(t *testing.T) {
 // sendLikeCurl sends the request of a curl command with the options -X and -d, which must succeed.
 func sendLikeCurl(t *testing.T, command string) {
 	t.Helper()
+	if address := foreignAddress(command); address != "" {
+		t.Fatalf("%s: %s does not belong to the test", command, address)
+	}
 	method, address, form := http.MethodGet, "", []string{}
 	for words := strings.Fields(command)[1:]; len(words) > 0; words = words[1:] {
 		switch word := strings.Trim(words[0], `"`); {
