@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -23,6 +24,7 @@ func unreachable(a, b *node) {
 }
 
 func TestOneDirection_CarriesEverything(t *testing.T) {
+	testenv.Parallel(t)
 	const size = 3*chunkBytes + 100
 	a, b := start(t, 1, machine(70, size)), start(t, 2, machine(70, size))
 	for _, n := range []*node{a, b} {
@@ -70,6 +72,7 @@ func TestOneDirection_CarriesEverything(t *testing.T) {
 }
 
 func TestOneDirection_EarlierVersionsGoOn(t *testing.T) {
+	testenv.Parallel(t)
 	a, b := start(t, 1), start(t, 2, func(o *Options) { o.NoCallbacks = true })
 	unreachable(a, b)
 	wait.For(t, "b reaches a", func() bool { return b.p.Connected(1) })
@@ -110,6 +113,7 @@ func TestSilentAddress_IsReplacedByCallback(t *testing.T) {
 }
 
 func TestRemovedMember_LearnsItOverCallbacks(t *testing.T) {
+	testenv.Parallel(t)
 	a, b := start(t, 1), start(t, 2)
 	unreachable(a, b)
 	connected(t, a, b)
@@ -120,6 +124,7 @@ func TestRemovedMember_LearnsItOverCallbacks(t *testing.T) {
 }
 
 func TestProbe_FindsTheAddressOfAMember(t *testing.T) {
+	testenv.Parallel(t)
 	a, b := start(t, 1), start(t, 2)
 	if found, err := a.p.Probe(t.Context(), 2, []string{"http://127.0.0.1:1", a.url, b.url}); err != nil || found != b.url {
 		t.Errorf("%q, %v", found, err)
@@ -135,6 +140,7 @@ func TestProbe_FindsTheAddressOfAMember(t *testing.T) {
 
 // While a member was away, the others may have been replaced at their addresses.
 func TestRemovedMember_LearnsItFromSuccessors(t *testing.T) {
+	testenv.Parallel(t)
 	verified := func(o *Options) {
 		o.Verify = func(_ net.Conn, id uint64) error {
 			if id == 4 {

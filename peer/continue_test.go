@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -67,6 +68,7 @@ func sendUntilTaken(a, b *node) {
 }
 
 func TestSnapshot_ContinuesAfterBrokenConnections(t *testing.T) {
+	testenv.Parallel(t)
 	const size, cuts = 8<<20 + 17, 5
 	var calls atomic.Int64
 	a, b := start(t, 1, machine(70, size), counted(&calls)), start(t, 2)
@@ -140,6 +142,7 @@ func TestInterruptedSnapshot_IsGivenUpBySender(t *testing.T) {
 }
 
 func TestInterruptedSnapshot_IsKeptWhenAnOlderOneArrives(t *testing.T) {
+	testenv.Parallel(t)
 	p := start(t, 1).p
 	s := &p.acceptor.snapshot
 	term := func(n uint64) *pb.Message { return &pb.Message{Term: &n} }
@@ -153,6 +156,7 @@ func TestInterruptedSnapshot_IsKeptWhenAnOlderOneArrives(t *testing.T) {
 }
 
 func TestInterruptedSnapshot_EndsWithLeadership(t *testing.T) {
+	testenv.Parallel(t)
 	var leader atomic.Uint64
 	a, b := start(t, 1, machine(70, 4<<20), func(o *Options) { o.Leader = leader.Load }), start(t, 2)
 	interrupted(t, a, b, 2<<20)
@@ -164,6 +168,7 @@ func TestInterruptedSnapshot_EndsWithLeadership(t *testing.T) {
 
 // The connection breaks while the receiver stores the snapshot, so the answer is lost.
 func TestStoredSnapshot_IsNotSentAgain(t *testing.T) {
+	testenv.Parallel(t)
 	var calls atomic.Int64
 	storing, proceed := make(chan struct{}), make(chan struct{})
 	a := start(t, 1, machine(70, 1<<20), counted(&calls))

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -24,6 +25,7 @@ func withHistory(id byte) func(*Options) {
 }
 
 func TestHistory_ThatDiffersLaterEndsTheConnections(t *testing.T) {
+	testenv.Parallel(t)
 	var known atomic.Bool
 	a := start(t, 1, withHistory(1))
 	b := start(t, 2, func(o *Options) {
@@ -43,6 +45,7 @@ func TestHistory_ThatDiffersLaterEndsTheConnections(t *testing.T) {
 }
 
 func TestOutdatedRun_IsRejectedButRejectsNoOther(t *testing.T) {
+	testenv.Parallel(t)
 	a := start(t, 1, func(o *Options) { o.RecordedRun = func(uint64) Run { return Run{3, 7} } })
 	for _, run := range []Run{{3, 7}, {4, 8}, {4, 0}} {
 		if r := a.p.checkIdentity(&hello{from: 2, incarnation: run.Incarnation, token: run.Token}); r != nil {
@@ -62,6 +65,7 @@ func TestOutdatedRun_IsRejectedButRejectsNoOther(t *testing.T) {
 }
 
 func TestClone_DoesNotDisplaceTheOriginal(t *testing.T) {
+	testenv.Parallel(t)
 	a, b := start(t, 1), start(t, 2, func(o *Options) { o.Incarnation, o.Token = 3, 7 })
 	meet(a, b)
 	connected(t, a, b)
@@ -79,6 +83,7 @@ func TestClone_DoesNotDisplaceTheOriginal(t *testing.T) {
 }
 
 func TestForeigner_IsReportedOnlyIfAuthenticated(t *testing.T) {
+	testenv.Parallel(t)
 	for _, authenticated := range []bool{false, true} {
 		var called atomic.Bool
 		alone := start(t, 1, withHistory(1), func(o *Options) {

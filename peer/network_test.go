@@ -143,6 +143,7 @@ func behind(t *testing.T, a, b *node) *proxy {
 }
 
 func TestReconnect_DeliversAtMostOnce(t *testing.T) {
+	testenv.Parallel(t)
 	a, b := start(t, 1), start(t, 2)
 	x := behind(t, a, b)
 	connected(t, a, b)
@@ -293,6 +294,7 @@ func TestHeartbeats_AreNotDelayedByLargeMessages(t *testing.T) {
 }
 
 func TestFullQueue_DropsNewest(t *testing.T) {
+	testenv.Parallel(t)
 	hold := make(chan struct{})
 	a := start(t, 1, func(o *Options) { o.QueueBytes = 16 << 20; o.QueueMessages = 50 })
 	b := start(t, 2, func(o *Options) {
@@ -349,6 +351,7 @@ func TestAddresses_AreTriedInTurn(t *testing.T) {
 }
 
 func TestHello_RefusesOtherCallers(t *testing.T) {
+	testenv.Parallel(t)
 	for _, c := range []struct {
 		name    string
 		caller  func(*Options)
@@ -399,6 +402,7 @@ func TestHello_RefusesOtherCallers(t *testing.T) {
 }
 
 func TestRemovedMember_IsDisconnected(t *testing.T) {
+	testenv.Parallel(t)
 	a, b, c := start(t, 1), start(t, 2), start(t, 3)
 	meet(a, b, c)
 	connected(t, a, b, c)
@@ -419,6 +423,7 @@ func TestRemovedMember_IsDisconnected(t *testing.T) {
 // A member that follows a leader needs nothing from members it does not know,
 // and no snapshots of others.
 func TestMemberWithLeader_RefusesUnknownMembers(t *testing.T) {
+	testenv.Parallel(t)
 	var leader atomic.Uint64
 	led := start(t, 1, func(o *Options) { o.Leader = leader.Load })
 	two, fresh := start(t, 2, machine(70, 100)), start(t, 7)
@@ -443,6 +448,7 @@ func TestMemberWithLeader_RefusesUnknownMembers(t *testing.T) {
 
 // The member was away while all others were replaced.
 func TestUnknownMember_IsAcceptedProvisionally(t *testing.T) {
+	testenv.Parallel(t)
 	old, fresh := start(t, 1), start(t, 7)
 	old.p.SetMembership(Membership{Index: 10, Members: []Member{{1, []string{old.url}}, {2, []string{"http://127.0.0.1:1"}}}})
 	now := []Member{{1, []string{old.url}}, {7, []string{fresh.url}}}
@@ -565,6 +571,7 @@ func TestReconnect_DeliversOldConnectionFirst(t *testing.T) {
 }
 
 func TestInvalidHello_IsRefused(t *testing.T) {
+	testenv.Parallel(t)
 	b := start(t, 2)
 	b.p.SetMembership(Membership{Index: 1, Members: []Member{{ID: 1}, {ID: 2}}})
 	address := strings.TrimPrefix(b.url, "http://")
@@ -647,6 +654,7 @@ func wantClosed(t *testing.T, what string, c net.Conn) {
 }
 
 func TestMessage_MustMatchItsConnection(t *testing.T) {
+	testenv.Parallel(t)
 	b := start(t, 2)
 	b.p.SetMembership(Membership{Index: 1, Members: []Member{{ID: 1}, {ID: 2}, {ID: 3}}})
 	one, three := &node{p: &Peers{o: Options{ID: 1}}}, &node{p: &Peers{o: Options{ID: 3}}}
@@ -727,6 +735,7 @@ func TestSnapshot_ArrivesWholeOrNotAtAll(t *testing.T) {
 }
 
 func TestSnapshot_NewerReplacesOlder(t *testing.T) {
+	testenv.Parallel(t)
 	var calls atomic.Int64
 	began := make(chan struct{}, 10)
 	slow := func(o *Options) {
@@ -792,6 +801,7 @@ func TestSnapshot_NewerReplacesOlder(t *testing.T) {
 }
 
 func TestSnapshot_InvalidIsRefused(t *testing.T) {
+	testenv.Parallel(t)
 	a, b := start(t, 1, machine(50, 10)), start(t, 2)
 	meet(a, b)
 	a.p.Send([]*pb.Message{snapshot(a, b, 5, 60)})

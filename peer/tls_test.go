@@ -10,12 +10,14 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestTLS_RequiresTrustedCertificates(t *testing.T) {
+	testenv.Parallel(t)
 	trusted, others := authority.New(t, "trusted"), authority.New(t, "others")
 	member := func(id uint64, by *authority.Authority) *node {
 		cert, key := by.Issue("member").Files(t)

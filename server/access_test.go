@@ -37,6 +37,7 @@ func wantError(t *testing.T, what string, err error, text string) {
 // A client is the user whose name is in its certificate, through the JSON gateway too. No
 // header makes it another one, and no client is the server, whose certificate names a user.
 func TestAuth_Certificates(t *testing.T) {
+	testenv.Parallel(t)
 	ca := authority.New(t, "ca")
 	cert, key := ca.Issue("root").Files(t)
 	address := startServer(t, "https", "--cert-file="+cert, "--key-file="+key, "--trusted-ca-file="+ca.File(), "--client-cert-auth")

@@ -27,6 +27,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -73,6 +74,7 @@ func exchange(t *testing.T, method, url, body, authorization string) string {
 
 // Each API leaves a record with the user, the address and the keys.
 func TestAudit(t *testing.T) {
+	testenv.Parallel(t)
 	path := filepath.Join(t.TempDir(), "requests.log")
 	var want []string
 	t.Run("requests", func(t *testing.T) { want = auditedRequests(t, path) })
@@ -265,6 +267,7 @@ func auditedRequests(t *testing.T, path string) (want []string) {
 
 // At the level writes, reads are recorded only if they are refused because of their user.
 func TestAudit_Writes(t *testing.T) {
+	testenv.Parallel(t)
 	data := t.TempDir()
 	t.Run("requests", func(t *testing.T) {
 		address, root := secured(t, "--audit-log=writes", "--data-dir="+data)
@@ -305,6 +308,7 @@ func TestAudit_Writes(t *testing.T) {
 }
 
 func TestAudit_OmitsProbes(t *testing.T) {
+	testenv.Parallel(t)
 	data := t.TempDir()
 	t.Run("requests", func(t *testing.T) {
 		_, root := secured(t, "--audit-log=all", "--data-dir="+data)
@@ -322,6 +326,7 @@ func TestAudit_OmitsProbes(t *testing.T) {
 
 // A client without rights cannot fill the files, which would delete older records.
 func TestAudit_LargeRequests(t *testing.T) {
+	testenv.Parallel(t)
 	data := t.TempDir()
 	t.Run("requests", func(t *testing.T) {
 		address, root := secured(t, "--audit-log=writes", "--data-dir="+data)
@@ -348,6 +353,7 @@ func TestAudit_LargeRequests(t *testing.T) {
 
 // A certificate says who calls also if authentication is disabled.
 func TestAudit_Certificate(t *testing.T) {
+	testenv.Parallel(t)
 	ca := authority.New(t, "ca")
 	path := filepath.Join(t.TempDir(), "audit.log")
 	t.Run("requests", func(t *testing.T) {
@@ -385,6 +391,7 @@ func TestAudit_Certificate(t *testing.T) {
 
 // Writes that the quota refuses have keys, too, although they do not enter the log.
 func TestAudit_Quota(t *testing.T) {
+	testenv.Parallel(t)
 	path := filepath.Join(t.TempDir(), "audit.log")
 	t.Run("requests", func(t *testing.T) {
 		address := startServer(t, "http", "--quota-backend-bytes=1000", "--audit-log=writes", "--audit-log-file="+path)
@@ -409,6 +416,7 @@ func TestAudit_Quota(t *testing.T) {
 
 // A member that adds itself has no user.
 func TestAudit_Join(t *testing.T) {
+	testenv.Parallel(t)
 	path := filepath.Join(t.TempDir(), "audit.log")
 	t.Run("members", func(t *testing.T) {
 		peers := port.Free(t)
@@ -424,6 +432,7 @@ func TestAudit_Join(t *testing.T) {
 // A full file is renamed while the server runs. While the file cannot be written, requests
 // continue and their records wait.
 func TestAudit_Files(t *testing.T) {
+	testenv.Parallel(t)
 	dir := filepath.Join(t.TempDir(), "logs")
 	must(t, os.Mkdir(dir, 0o700))
 	path := filepath.Join(dir, "audit.log")

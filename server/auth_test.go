@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -68,6 +69,7 @@ func secured(t *testing.T, flags ...string) (address string, root *clientv3.Clie
 }
 
 func TestAuth(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	ctx := t.Context()
 	clients := map[string]*clientv3.Client{"root": root}
@@ -141,6 +143,7 @@ func TestAuth(t *testing.T) {
 
 // The JSON gateway judges a request by its token, like gRPC.
 func TestAuth_Gateway(t *testing.T) {
+	testenv.Parallel(t)
 	address, _ := secured(t)
 	post := func(path, body, token string) string {
 		t.Helper()
@@ -179,6 +182,7 @@ func TestAuth_Gateway(t *testing.T) {
 
 // A watch ends as soon as its user may no longer read the keys.
 func TestAuth_RevokedWatch(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	bob, err := login(t, address, "bob", "bobpw")
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -202,6 +203,7 @@ func TestConsole_Keys(t *testing.T) {
 
 // A user sees what its roles permit, and as much as if nothing else existed.
 func TestConsole_Rights(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	for _, key := range []string{"/a/x", "/a/sub/y", "/b/z", "/b/gone", "/a/gone"} {
 		_, err := root.Put(t.Context(), key, "value")
@@ -254,6 +256,7 @@ func signIn(t *testing.T, address, name, password string) *browser {
 
 // A cookie is worth nothing without the header that pages of other sites cannot send.
 func TestConsole_Session(t *testing.T) {
+	testenv.Parallel(t)
 	address, _ := secured(t)
 	b := signIn(t, address, "alice", "alicepw")
 	c := b.cookies[0]
@@ -299,6 +302,7 @@ func TestConsole_Session(t *testing.T) {
 
 // Under TLS, the cookie is never sent in clear text.
 func TestConsole_TLS(t *testing.T) {
+	testenv.Parallel(t)
 	address := startServer(t, "https", "--auto-tls")
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}}
 	defer client.CloseIdleConnections()
@@ -359,6 +363,7 @@ func TestConsole_LoginsAreLimited(t *testing.T) {
 }
 
 func TestConsole_Settings(t *testing.T) {
+	testenv.Parallel(t)
 	t.Run("off", func(t *testing.T) {
 		b := &browser{t: t, address: startServer(t, "http", "--console=off")}
 		for _, path := range []string{"/api/v1/session", "/ui/"} {

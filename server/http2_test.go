@@ -16,11 +16,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // TestHTTP2_AllAPIsOnOneConnection uses gRPC, JSON, the v2 API and the pages for
 // operators over a single HTTP/2 connection.
 func TestHTTP2_AllAPIsOnOneConnection(t *testing.T) {
+	testenv.Parallel(t)
 	for _, scheme := range []string{"http", "https"} {
 		t.Run(scheme, func(t *testing.T) {
 			flags := []string{"--enable-v2"}

@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func passwordFile(t *testing.T, text string) string {
@@ -22,6 +24,7 @@ func passwordFile(t *testing.T, text string) string {
 }
 
 func TestInitialRootPassword_EnablesAuthAndKeepsAnExistingRoot(t *testing.T) {
+	testenv.Parallel(t)
 	dir := t.TempDir()
 	for _, password := range []string{"first", "second"} {
 		t.Run(password, func(t *testing.T) {

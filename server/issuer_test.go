@@ -21,6 +21,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/test/authority"
@@ -107,6 +108,7 @@ const peerPort = "--listen-peer-urls=https://127.0.0.1:0"
 
 // A member whose disk is full must be able to start: it writes no certificate unless that is due.
 func TestOwnCertificates_StayAtARestart(t *testing.T) {
+	testenv.Parallel(t)
 	dir := filepath.Join(t.TempDir(), "m1")
 	first := run(t, dir, peerPort)
 	file := first.ca().MemberFile()
@@ -217,6 +219,7 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 // Only members may use the peer port: not clients of the cluster, not other clusters, and not
 // members that were removed.
 func TestOwnCertificates_PeerPort(t *testing.T) {
+	testenv.Parallel(t)
 	dir := t.TempDir()
 	first := run(t, filepath.Join(dir, "m1"), peerPort)
 	id := first.dir.Identity
@@ -290,6 +293,7 @@ func TestOwnCertificates_PeerPort(t *testing.T) {
 
 // Settings that restrict who may connect require a certificate, as with other certificates.
 func TestOwnCertificates_RestrictedClients(t *testing.T) {
+	testenv.Parallel(t)
 	ca := authority.New(t, "ca")
 	for name, test := range map[string]struct {
 		flag    string

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -76,6 +77,7 @@ func TestLocalMembers_Join(t *testing.T) {
 
 // A default server that 0b320a4 bootstrapped has an https URL, which members without a certificate reach.
 func TestLocalMembers_JoinAtSecureURL(t *testing.T) {
+	testenv.Parallel(t)
 	dir := t.TempDir()
 	first := runDefault(t, dir+"/m1")
 	root := first.connect("")
@@ -96,6 +98,7 @@ func TestLocalMembers_JoinAtSecureURL(t *testing.T) {
 }
 
 func TestLocalMembers_OnlyLocal(t *testing.T) {
+	testenv.Parallel(t)
 	first := runDefault(t, t.TempDir()+"/m1")
 	r, err := http.Get("http://" + first.peerAddress() + "/version")
 	must(t, err)

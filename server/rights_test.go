@@ -12,11 +12,13 @@ import (
 
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // Each way to a key of others is closed: through leases, locks, elections, transactions,
 // maintenance and users. Root shows that nothing but the right was missing.
 func TestAuth_EveryWayToAKey(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	ctx := t.Context()
 	alice, err := login(t, address, "alice", "alicepw")
@@ -141,6 +143,7 @@ func TestAuth_EveryWayToAKey(t *testing.T) {
 
 // Without a right to change members, a user does not learn which ones exist.
 func TestAuth_HidesMembers(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	bob, err := login(t, address, "bob", "bobpw")
 	if err != nil {
@@ -160,6 +163,7 @@ func TestAuth_HidesMembers(t *testing.T) {
 
 // An observer of an election receives no other leader once its right has ended.
 func TestAuth_RevokedObserver(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	bob, err := login(t, address, "bob", "bobpw")
 	if err != nil {
@@ -189,6 +193,7 @@ func TestAuth_RevokedObserver(t *testing.T) {
 
 // The rights of the v2 API are those for the same keys.
 func TestV2Auth_Keys(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	if _, err := root.Put(t.Context(), "/a/1", "v"); err != nil {
 		t.Fatal(err)

@@ -63,6 +63,7 @@ func TestOpen_RefusesDataOfEtcd(t *testing.T) {
 
 // A single member that was started on localhost can get others after a restart with the address of its machine.
 func TestRestart_MovesTheOnlyMemberFromLocalhost(t *testing.T) {
+	testenv.Parallel(t)
 	dir, peers := filepath.Join(t.TempDir(), "m1"), "https://"+port.Free(t)
 	run(t, dir, "--listen-peer-urls="+peers).close()
 	const reachable = "https://192.0.2.1:2380"

@@ -82,6 +82,7 @@ func probe(url string) string {
 }
 
 func TestProbes_RespondWhileWaitingForCertificates(t *testing.T) {
+	testenv.Parallel(t)
 	first := run(t, t.TempDir(), "--listen-peer-urls=https://127.0.0.1:0")
 	const reason = "starting: waiting for the certificates of the cluster"
 	token := first.ca().NewJoinToken(time.Now().Add(time.Hour)).String()
@@ -123,6 +124,7 @@ func TestProbes_RespondWhileWaitingForCertificates(t *testing.T) {
 
 // A member opens each socket once, although it passes through three phases. Its peer port has no handler at first.
 func TestStart_ListensOnce(t *testing.T) {
+	testenv.Parallel(t)
 	first := run(t, t.TempDir(), "--listen-peer-urls=https://127.0.0.1:0")
 	var opened atomic.Int32
 	ctx, cancel := context.WithCancel(socket.WithListen(t.Context(), func(ctx context.Context, network, address string) (net.Listener, error) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 )
 
@@ -50,6 +51,7 @@ func send(t *testing.T, c *http.Client, r *http.Request) (int, string) {
 
 // On one connection, each request has its own credentials.
 func TestV2Auth_RequestsOfOneConnection(t *testing.T) {
+	testenv.Parallel(t)
 	address, _ := secured(t)
 	openGuests(t, address)
 	conn, err := net.Dial("tcp", address)
@@ -84,6 +86,7 @@ func TestV2Auth_RequestsOfOneConnection(t *testing.T) {
 
 // Streams of guests and users end when their rights do.
 func TestV2Auth_RevokedWait(t *testing.T) {
+	testenv.Parallel(t)
 	address, root := secured(t)
 	openGuests(t, address)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -136,6 +139,7 @@ func TestV2Auth_RevokedWait(t *testing.T) {
 
 // The common name of a client certificate is a user if it exists.
 func TestV2Auth_Certificates(t *testing.T) {
+	testenv.Parallel(t)
 	ca := authority.New(t, "clients")
 	cert, key := ca.Issue("server").Files(t)
 	address := startServer(t, "https", "--cert-file="+cert, "--key-file="+key, "--trusted-ca-file="+ca.File(), "--client-cert-auth")

@@ -73,6 +73,14 @@ func SingleGoroutine(t testing.TB) {
 	}
 }
 
+// Parallel lets a test that mostly waits run beside others, except in "make race". The race detector keeps the processors
+// busy, so more tests at a time would gain nothing, and would make each other miss their deadlines.
+func Parallel(t *testing.T) {
+	if !testing.Short() {
+		t.Parallel()
+	}
+}
+
 // ByTier returns the argument for the selected tier, such as a number of rounds or a duration. With -short,
 // it returns the quick tier's: "make race" runs the tests of the full tier with those sizes.
 func ByTier[T any](ofQuick, ofFull, ofCampaign T) T {
