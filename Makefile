@@ -78,8 +78,9 @@ campaign: campaign-tests ## all tests at their full length, which takes hours; t
 campaign-tests: ## the campaign tier of PACKAGES, without the race detector
 	$(CAMPAIGN) -p 1 $(PACKAGES)
 
+# By default, each test binary would sleep for a second before it exits, so that its remaining goroutines can finish a report.
 race: ## the race detector; SHORT= adds the tests without concurrency, and uses full sizes
-	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test $(SHORT) -vet=off -timeout 1h $(RACE)
+	CGO_ENABLED=1 GORACE="atexit_sleep_ms=100 $$GORACE" KVORUM_TIER=full $(GO) test $(SHORT) -vet=off -timeout 1h $(RACE)
 
 race-compile: ## fills the build cache for race
 	CGO_ENABLED=1 $(GO) list -export -test $(RACE) >/dev/null
