@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/test/internal/harness"
 )
 
 func TestConditions_AreHonoredOrRejected(t *testing.T) {
@@ -32,7 +34,7 @@ func TestConditions_AreHonoredOrRejected(t *testing.T) {
 			method, path, _ := strings.Cut(step.request, " ")
 			q, _ := http.NewRequestWithContext(t.Context(), method, "http://"+s.addr+"/api/v1/"+path, nil)
 			q.Header.Set(step.header, step.value)
-			r, err := web.Do(q)
+			r, err := harness.HTTP.Do(q)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 )
 
 // testTimeout limits each wait. It is generous because the machine may be busy.
@@ -37,6 +37,10 @@ func start(t *testing.T, flags ...string) (site, *process.Server) {
 	t.Parallel()
 	server := process.Start(t, process.Options{Flags: flags})
 	return site{t: t, addr: server.ClientAddr}, server
+}
+
+func (s site) caller() harness.Client {
+	return harness.Client{Addr: s.addr, User: s.user, Password: s.password}
 }
 
 func (s site) client() *clientv3.Client {
@@ -66,28 +70,10 @@ func (r response) claim(queue string) string {
 	return "queues/" + queue + "/claims/" + r.header.Get("Kvorum-Receipt")
 }
 
-var web = &http.Client{Timeout: testTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 1000}}
-
 // try sends a request such as "POST locks/a?ttl=5".
 func (s site) try(ctx context.Context, request, body string) response {
-	method, path, _ := strings.Cut(request, " ")
-	q, err := http.NewRequestWithContext(ctx, method, "http://"+s.addr+"/api/v1/"+path, strings.NewReader(body))
-	if err != nil {
-		panic(err)
-	}
-	if s.user != "" {
-		q.SetBasicAuth(s.user, s.password)
-	}
-	r, err := web.Do(q)
-	if err != nil {
-		return response{body: err.Error()}
-	}
-	defer r.Body.Close()
-	received, err := io.ReadAll(r.Body)
-	if err != nil {
-		return response{body: err.Error()}
-	}
-	return response{r.StatusCode, r.Header, string(received)}
+	r := s.caller().Send(ctx, request, body)
+	return response{r.Status, r.Header, r.Body}
 }
 
 // send requires a status, and a body that matches a pattern.
@@ -145,14 +131,7 @@ func startProgram(t testing.TB, cmd *exec.Cmd) program {
 // command returns the command for a line such as "kvorum lock a" or "etcdctl get a", and further arguments. Commands
 // that it starts find the binary in $KV.
 func (s site) command(line string, args ...string) *exec.Cmd {
-	cmd := exec.Command(process.Binary(s.t))
-	cmd.Args = append(strings.Fields(line), args...)
-	cmd.Env = append(os.Environ(), "KV="+cmd.Path, "KVORUM_ENDPOINTS="+s.addr,
-		"KVORUM_COMMAND_TIMEOUT=1m", "KVORUM_DIAL_TIMEOUT=1m")
-	if s.user != "" {
-		cmd.Env = append(cmd.Env, "KVORUM_USER="+s.user+":"+s.password)
-	}
-	return cmd
+	return s.caller().Command(process.Binary(s.t), append(strings.Fields(line), args...)...)
 }
 
 func (s site) start(line string, args ...string) program {

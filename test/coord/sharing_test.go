@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -87,7 +88,7 @@ func (s site) raw(method, path, body string) (status int, text string) {
 		_, login := site{t: s.t, addr: s.addr}.raw("POST", "/v3/auth/authenticate", string(credentials))
 		q.Header.Set("Authorization", response{body: login}.field("token"))
 	}
-	r, err := web.Do(q)
+	r, err := harness.HTTP.Do(q)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -347,7 +348,7 @@ func TestTop_SumsMembersAndNamesThoseThatAreMissing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	poll, err := web.Get("http://" + s.addr + "/v2/keys/a?wait=true&recursive=true")
+	poll, err := harness.HTTP.Get("http://" + s.addr + "/v2/keys/a?wait=true&recursive=true")
 	if err != nil {
 		t.Fatal(err)
 	}

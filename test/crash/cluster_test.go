@@ -22,6 +22,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -109,16 +110,17 @@ func (c *cluster) newMember() *clusterMember {
 	return m
 }
 
+func (m *clusterMember) identity() harness.Member {
+	identity := m.site.identity()
+	identity.Name = m.name
+	identity.AdvertisedPeerURL = m.url
+	return identity
+}
+
 func (c *cluster) start(m *clusterMember, state string) {
 	c.t.Helper()
-	var initial []string
-	for _, one := range c.members {
-		initial = append(initial, one.name+"="+one.url)
-	}
-	m.process = start(c.t, slices.Concat([]string{m.program}, m.site.flags(
-		"--name="+m.name, "--initial-cluster="+strings.Join(initial, ","),
-		"--initial-cluster-state="+state, "--initial-advertise-peer-urls="+m.url,
-	), c.flags, m.flags)...)
+	own := m.identity().Flags(harness.InitialCluster(c.members, (*clusterMember).identity), "--initial-cluster-state="+state)
+	m.process = start(c.t, slices.Concat([]string{m.program, "server"}, own, c.flags, m.flags)...)
 }
 
 func (c *cluster) status(m *clusterMember) *clientv3.StatusResponse {

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -54,14 +55,12 @@ func newSite(t testing.TB) site {
 
 func (s site) url() string { return "http://" + s.addr }
 
+func (s site) identity() harness.Member {
+	return harness.Member{DataDir: s.dir, ClientURL: s.url(), PeerURL: "http://" + s.peer}
+}
+
 func (s site) flags(more ...string) []string {
-	return append([]string{
-		"server",
-		"--data-dir=" + s.dir,
-		"--listen-client-urls=" + s.url(),
-		"--advertise-client-urls=" + s.url(),
-		"--listen-peer-urls=http://" + s.peer,
-	}, more...)
+	return append([]string{"server"}, s.identity().Flags(more...)...)
 }
 
 // process is a running server.

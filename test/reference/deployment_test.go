@@ -20,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
@@ -117,12 +118,11 @@ func (d *deployment) addMember(number uint64, program string) *member {
 		return network.Way{From: d.caller(conn), To: number}
 	})
 	m.name, m.program, m.ready = fmt.Sprint("m", number), program, "ready to serve"
-	m.args = []string{
-		"server", "--name=" + m.name, "--data-dir=" + m.dataDir,
-		"--listen-client-urls=" + m.url, "--advertise-client-urls=" + m.url,
-		"--listen-peer-urls=https://" + peer, "--initial-advertise-peer-urls=https://" + byName(advertised),
-		"--backup-to=" + d.backups(), "--auto-compaction-retention=1h",
+	identity := harness.Member{
+		Name: m.name, DataDir: m.dataDir, ClientURL: m.url,
+		PeerURL: "https://" + peer, AdvertisedPeerURL: "https://" + byName(advertised),
 	}
+	m.args = append([]string{"server"}, identity.Flags("--backup-to="+d.backups(), "--auto-compaction-retention=1h")...)
 	if !d.timing.defaults {
 		m.args = append(m.args, "--auth-token-ttl="+d.timing.token.String(), "--backup-changes-interval=1s", "--bcrypt-cost=4")
 	}

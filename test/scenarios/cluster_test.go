@@ -23,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/memnet"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -43,6 +44,7 @@ type member struct {
 	c                  *cluster
 	host               *memnet.Host
 	name, url, peerURL string
+	firstDir           string // a later --data-dir in flags replaces it
 	flags              []string
 
 	// Of the latest start.
@@ -58,13 +60,11 @@ func withCluster(t *testing.T, flags []string, test func(t *testing.T, c *cluste
 		c.clients = c.network.Host(address(100))
 		c.sockets = c.clients.Start()
 		c.web = &http.Client{Transport: &http.Transport{DialContext: c.sockets.Dial, DisableKeepAlives: true}}
-		var initial []string
 		for i := range 3 {
-			m := c.add(fmt.Sprint("m", i), flags...)
-			initial = append(initial, m.name+"="+m.peerURL)
+			c.add(fmt.Sprint("m", i), flags...)
 		}
 		for _, m := range c.members {
-			m.flags = append(m.flags, "--initial-cluster="+strings.Join(initial, ","))
+			m.flags = append(m.flags, harness.InitialCluster(c.members, (*member).identity))
 			m.start()
 		}
 		for _, m := range c.members {
@@ -82,15 +82,16 @@ func address(number int) netip.Addr { return netip.AddrFrom4([4]byte{127, 87, 1,
 func (c *cluster) add(name string, flags ...string) *member {
 	addr := address(1 + len(c.members))
 	m := &member{
-		c: c, host: c.network.Host(addr), name: name, url: fmt.Sprintf("http://%s:379", addr), peerURL: fmt.Sprintf("http://%s:380", addr),
+		c: c, host: c.network.Host(addr), name: name, firstDir: c.t.TempDir(),
+		url: fmt.Sprintf("http://%s:379", addr), peerURL: fmt.Sprintf("http://%s:380", addr),
 	}
-	m.flags = append([]string{
-		"--name=" + name, "--data-dir=" + c.t.TempDir(), "--unsafe-no-fsync", "--bcrypt-cost=4",
-		"--listen-client-urls=" + m.url, "--advertise-client-urls=" + m.url,
-		"--listen-peer-urls=" + m.peerURL, "--initial-advertise-peer-urls=" + m.peerURL,
-	}, flags...)
+	m.flags = append(m.identity().Flags("--unsafe-no-fsync", "--bcrypt-cost=4"), flags...)
 	c.members = append(c.members, m)
 	return m
+}
+
+func (m *member) identity() harness.Member {
+	return harness.Member{Name: m.name, DataDir: m.firstDir, ClientURL: m.url, PeerURL: m.peerURL, AdvertisedPeerURL: m.peerURL}
 }
 
 // start starts the server, and returns before it serves.

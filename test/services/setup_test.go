@@ -3,9 +3,9 @@
 package services
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -132,8 +133,6 @@ func (n node) as(user string) node {
 	return n.with("Authorization", r.Header.Get("Authorization"))
 }
 
-var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 256}, Timeout: 2 * time.Minute}
-
 type response struct {
 	status int // 0: the request failed
 	header http.Header
@@ -142,24 +141,8 @@ type response struct {
 
 // send sends a request such as "PUT services/web/n1". A path without a leading slash is below /api/v1/.
 func (n node) send(request, body string) response {
-	method, path, _ := strings.Cut(request, " ")
-	if !strings.HasPrefix(path, "/") {
-		path = "/api/v1/" + path
-	}
-	q, err := http.NewRequest(method, "http://"+n.addr+path, strings.NewReader(body))
-	if err != nil {
-		panic(err)
-	}
-	if n.header != nil {
-		q.Header = n.header
-	}
-	r, err := client.Do(q)
-	if err != nil {
-		return response{body: err.Error()}
-	}
-	defer r.Body.Close()
-	text, _ := io.ReadAll(r.Body)
-	return response{r.StatusCode, r.Header, string(text)}
+	r := harness.Client{Addr: n.addr, Header: n.header}.Send(context.Background(), request, body)
+	return response{r.Status, r.Header, r.Body}
 }
 
 // want checks the status of a response, and that its body contains a text.

@@ -4,10 +4,8 @@
 package ttl
 
 import (
-	"io"
 	"net"
 	"net/http"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -15,13 +13,18 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A site is a member or proxy, and a user of it.
 type site struct {
-	t         *testing.T
-	url, user string
+	t          *testing.T
+	addr, user string
+}
+
+func (s site) caller() harness.Client {
+	return harness.Client{Addr: s.addr, User: s.user, Password: "pw"}
 }
 
 func start(t *testing.T) site {
@@ -29,19 +32,19 @@ func start(t *testing.T) site {
 	t.Parallel()
 	server := process.Start(t, process.Options{Flags: []string{"--bcrypt-cost=4"}})
 	server.AwaitFormat(t)
-	return site{t: t, url: server.ClientURL()}
+	return site{t: t, addr: server.ClientAddr}
 }
 
 func (s site) proxy(namespace string) site {
 	listening, ended := make(chan net.Addr, 1), make(chan error, 1)
-	o := proxy.Options{Endpoints: []string{s.url}, Listen: "127.0.0.1:0", Namespace: namespace, Listening: func(a net.Addr) { listening <- a }}
+	o := proxy.Options{Endpoints: []string{s.addr}, Listen: "127.0.0.1:0", Namespace: namespace, Listening: func(a net.Addr) { listening <- a }}
 	go func() { ended <- proxy.Run(s.t.Context(), o) }()
 	select {
 	case err := <-ended:
 		s.t.Fatal(err)
 	case address := <-listening:
 		s.t.Cleanup(func() { <-ended })
-		s.url = "http://" + address.String()
+		s.addr = address.String()
 	}
 	return s
 }
@@ -55,34 +58,20 @@ func (s site) put(ttl, value string, status int, headers ...string) (body string
 // send sends a request for the key /k, with further parameters.
 func (s site) send(method, parameters, value string, status int, headers ...string) (body string) {
 	s.t.Helper()
-	request, err := http.NewRequest(method, s.url+"/api/v1/kv?key=/k"+parameters, strings.NewReader(value))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	caller := s.caller()
+	caller.Header = http.Header{}
 	for pair := range slices.Chunk(headers, 2) {
-		request.Header.Set(pair[0], pair[1])
+		caller.Header.Set(pair[0], pair[1])
 	}
-	if s.user != "" {
-		request.SetBasicAuth(s.user, "pw")
+	r := caller.Send(s.t.Context(), method+" kv?key=/k"+parameters, value)
+	if r.Status != status {
+		s.t.Fatalf("%s %s: status %d, want %d: %s", method, value, r.Status, status, r.Body)
 	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode != status {
-		s.t.Fatalf("%s %s: status %d, want %d: %s %v", method, value, response.StatusCode, status, text, err)
-	}
-	return string(text)
+	return r.Body
 }
 
 func (s site) try(line string) (code int, output string) {
-	args := append(strings.Fields(line), "--endpoints="+s.url, "--command-timeout=1m", "--dial-timeout=1m")
-	if s.user != "" {
-		args = append(args, "--user="+s.user+":pw")
-	}
-	cmd := exec.Command(process.Binary(s.t), args...)
+	cmd := s.caller().Command(process.Binary(s.t), strings.Fields("kvorum "+line)...)
 	out, _ := cmd.CombinedOutput() // the exit code describes the error
 	return cmd.ProcessState.ExitCode(), string(out)
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
@@ -75,11 +76,12 @@ type Server struct {
 	network  *network.Network // nil unless Options.Relayed is set
 	relayURL string
 
-	members string // value of --initial-cluster
-	binary  string
-	flags   []string
-	runs    []*launch.Child // the last one is the current one
-	owner   testing.TB      // the test that has created the server, and with which its processes end
+	initialCluster string // the flag
+
+	binary string
+	flags  []string
+	runs   []*launch.Child // the last one is the current one
+	owner  testing.TB      // the test that has created the server, and with which its processes end
 }
 
 // ClientURL returns the URL for clients.
@@ -87,6 +89,13 @@ func (s *Server) ClientURL() string { return "http://" + s.ClientAddr }
 
 // PeerURL returns the advertised peer URL.
 func (s *Server) PeerURL() string { return cmp.Or(s.relayURL, "http://"+s.PeerAddr) }
+
+func (s *Server) identity() harness.Member {
+	return harness.Member{
+		Name: s.Name, DataDir: s.DataDir, ClientURL: s.ClientURL(),
+		PeerURL: "http://" + s.PeerAddr, AdvertisedPeerURL: s.PeerURL(),
+	}
+}
 
 // Start starts a new server, waits until it is ready, and stops it after the
 // test.
@@ -99,7 +108,6 @@ func Start(t testing.TB, o Options) *Server {
 func StartCluster(t testing.TB, size int, o Options) []*Server {
 	t.Helper()
 	var servers []*Server
-	var members []string
 	relay := network.New()
 	for i := range size {
 		s := newServer(t, fmt.Sprintf("m%d", i+1), o)
@@ -107,10 +115,9 @@ func StartCluster(t testing.TB, size int, o Options) []*Server {
 			s.network, s.relayURL = relay, "http://"+relay.Listen(t, s.PeerAddr)
 		}
 		servers = append(servers, s)
-		members = append(members, s.Name+"="+s.PeerURL())
 	}
 	for _, s := range servers {
-		s.members = strings.Join(members, ",")
+		s.initialCluster = harness.InitialCluster(servers, (*Server).identity)
 	}
 	RunAll(t, servers)
 	return servers
@@ -172,18 +179,8 @@ func (s *Server) Run(t testing.TB) {
 
 func (s *Server) launch() {
 	s.owner.Helper()
-	args := append([]string{
-		"etcd",
-		"--name=" + s.Name,
-		"--data-dir=" + s.DataDir,
-		"--listen-client-urls=" + s.ClientURL(),
-		"--advertise-client-urls=" + s.ClientURL(),
-		"--listen-peer-urls=http://" + s.PeerAddr,
-		"--initial-advertise-peer-urls=" + s.PeerURL(),
-		"--initial-cluster=" + s.members,
-		"--initial-cluster-token=" + s.Token,
-		"--initial-cluster-state=new",
-	}, s.flags...)
+	own := s.identity().Flags(s.initialCluster, "--initial-cluster-token="+s.Token, "--initial-cluster-state=new")
+	args := slices.Concat([]string{"etcd"}, own, s.flags)
 	s.runs = append(s.runs, launch.Start(s.owner, &exec.Cmd{Path: s.binary, Args: args}))
 }
 

@@ -1,0 +1,50 @@
+// Package harness holds what all tests with whole servers share, whether those run as processes or on virtual time: the
+// flags that make a server a member of a cluster, and a client that sends HTTP requests and runs commands.
+//
+// It neither builds nor links a server, so any test may import it.
+package harness
+
+import (
+	"cmp"
+	"strings"
+)
+
+// A Member is the identity of a server, which stays the same across its restarts.
+type Member struct {
+	Name    string // empty: the server's default
+	DataDir string
+
+	ClientURL string // at which it listens, and which it advertises
+	PeerURL   string // at which it listens
+
+	// AdvertisedPeerURL is the URL that the other members call, such as that of a relay. Empty: the server's default.
+	AdvertisedPeerURL string
+}
+
+// Flags returns the flags of the member, followed by more. kvorum and etcd accept them, and of two values for one flag
+// both use the later one.
+func (m Member) Flags(more ...string) []string {
+	flags := []string{
+		"--data-dir=" + m.DataDir,
+		"--listen-client-urls=" + m.ClientURL,
+		"--advertise-client-urls=" + m.ClientURL,
+		"--listen-peer-urls=" + m.PeerURL,
+	}
+	if m.Name != "" {
+		flags = append(flags, "--name="+m.Name)
+	}
+	if m.AdvertisedPeerURL != "" {
+		flags = append(flags, "--initial-advertise-peer-urls="+m.AdvertisedPeerURL)
+	}
+	return append(flags, more...)
+}
+
+// InitialCluster returns the flag --initial-cluster for some servers. identify returns the identity of one.
+func InitialCluster[Server any](servers []Server, identify func(Server) Member) string {
+	var seeds []string
+	for _, s := range servers {
+		m := identify(s)
+		seeds = append(seeds, m.Name+"="+cmp.Or(m.AdvertisedPeerURL, m.PeerURL))
+	}
+	return "--initial-cluster=" + strings.Join(seeds, ",")
+}
