@@ -20,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/test/bench/load"
 	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/port"
 )
 
@@ -78,7 +79,7 @@ type server struct {
 	dir     string // contains data and output of the process
 	client  string // host:port
 	peer    string
-	initial string // the members of its cluster
+	initial string // the flag that lists the members of its cluster
 	number  int    // in initial
 	others  []*server
 	process *exec.Cmd
@@ -136,13 +137,14 @@ func newMember(p product, dir string) (s *server, err error) {
 	return s, err
 }
 
-// initialCluster returns the value of --initial-cluster.
+// initialCluster returns the flag --initial-cluster.
 func initialCluster(members []*server) string {
-	var all []string
-	for _, s := range members {
-		all = append(all, s.member()+"="+s.peerURL(s.peer))
-	}
-	return strings.Join(all, ",")
+	return harness.InitialCluster(members, (*server).identity)
+}
+
+func (s *server) identity() harness.Member {
+	peers := s.peerURL(s.peer)
+	return harness.Member{Name: s.member(), DataDir: s.data(), ClientURL: s.url(s.client), PeerURL: peers, AdvertisedPeerURL: peers}
 }
 
 // leader waits until there is a leader, and returns it.
@@ -194,18 +196,8 @@ func spawn(command []string, file string) (*exec.Cmd, error) {
 }
 
 func (s *server) start() error {
-	command := append(s.command(),
-		"--name", s.member(),
-		"--data-dir", s.data(),
-		"--listen-client-urls", s.url(s.client),
-		"--advertise-client-urls", s.url(s.client),
-		"--listen-peer-urls", s.peerURL(s.peer),
-		"--initial-advertise-peer-urls", s.peerURL(s.peer),
-		"--initial-cluster", s.initial,
-		// More than any load writes.
-		"--quota-backend-bytes", strconv.Itoa(64<<30),
-	)
-	command = append(command, s.flags...)
+	const quota = 64 << 30 // more than any load writes
+	command := slices.Concat(s.command(), s.identity().Flags(s.initial, fmt.Sprint("--quota-backend-bytes=", quota)), s.flags)
 	if s.secure != nil {
 		command = append(command, "--cert-file", s.secure.certFile, "--key-file", s.secure.keyFile)
 	}
