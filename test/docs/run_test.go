@@ -81,7 +81,8 @@ func (r *reader) check(t *testing.T, program, arguments string) {
 	t.Helper()
 	text := program + arguments + " --help"
 	if settings, ok := strings.CutPrefix(arguments, " server"); ok && !strings.Contains(settings, "--version") {
-		text = "kvorum config check" + settings
+		// The command connects a UDP socket to the address of --join, to learn the address of this machine.
+		text = "kvorum config check" + strings.ReplaceAll(settings, "--join 10.0.0.", "--join 127.0.0.")
 	}
 	cmd := exec.CommandContext(t.Context(), r.shell, "-c", text)
 	cmd.Dir, cmd.Env = r.dir, r.env
