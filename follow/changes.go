@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state"
@@ -46,7 +47,8 @@ func (f *Follower) pieces(ctx context.Context, term state.Term) *pieces {
 // add adds the next change, and retains its bytes.
 func (p *pieces) add(c *commandpb.FollowedChange) error {
 	if at := state.Revision(c.Revision); at != p.last {
-		if p.bytes >= pieceBytes {
+		if p.bytes >= knob.Apply(knob.FollowPiece, pieceBytes) {
+			knob.FollowPiece.Reach()
 			if err := p.propose(); err != nil {
 				return err
 			}

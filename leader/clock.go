@@ -3,6 +3,8 @@ package leader
 import (
 	"context"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/knob"
 )
 
 // Clock is the time as Leases and Deadlines see it. They wait only here and in
@@ -42,6 +44,7 @@ func (systemClock) Wait(ctx context.Context, d time.Duration, wake <-chan struct
 	case <-wake:
 	case <-timer.C:
 	}
+	knob.DelayOf(ctx)(knob.AfterTimer)
 }
 
 // untilScheduled returns the time until the next multiple of an interval. Periodic work that leaves no trace in the

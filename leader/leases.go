@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/metric"
@@ -313,7 +314,8 @@ func (l *Leases) proposeDue(ctx context.Context, term state.Term, d dueLeases) e
 		q, view := new(commandpb.LeaseExpireRequest), l.cluster.View()
 		for keys := 0; len(rest) > 0; rest = rest[1:] {
 			e := rest[0]
-			if keys += view.LeaseKeyCount(e.id); keys > expiryKeysMax && len(q.Leases) > 0 {
+			if keys += view.LeaseKeyCount(e.id); keys > knob.Apply(knob.LeaseExpiry, expiryKeysMax) && len(q.Leases) > 0 {
+				knob.LeaseExpiry.Reach()
 				break
 			}
 			q.Leases = append(q.Leases, &commandpb.ExpiredLease{ID: int64(e.id), Since: e.since})

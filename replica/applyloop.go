@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
@@ -15,7 +16,7 @@ type applyJob struct {
 }
 
 // applyLoop owns the state machine.
-func (r *Replica[R]) applyLoop() error {
+func (r *Replica[R]) applyLoop(delay func(knob.Point)) error {
 	bell := r.newBell()
 	defer bell.Close()
 	var jobs []applyJob
@@ -24,6 +25,7 @@ func (r *Replica[R]) applyLoop() error {
 		if jobs, ok = r.applies.take(jobs, r.applyBell(bell)); !ok {
 			return nil
 		}
+		delay(knob.BeforeApply)
 		if err := r.apply(jobs); err != nil {
 			return err
 		}

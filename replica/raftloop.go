@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/latency"
 )
 
@@ -61,6 +62,7 @@ func (r *Replica[R]) raftLoop(ctx context.Context) {
 	ticker := time.NewTicker(r.o.Tick)
 	defer ticker.Stop()
 	r.loop.ticked = time.Now()
+	delay := knob.DelayOf(ctx)
 
 	if r.core.isOnlyVoter() {
 		r.core.Campaign()
@@ -76,6 +78,7 @@ func (r *Replica[R]) raftLoop(ctx context.Context) {
 			r.coreMu.Lock()
 			ticked = false
 		case now := <-ticker.C:
+			delay(knob.AfterTimer)
 			r.coreMu.Lock()
 			r.tick(now)
 			ticked = true

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 )
 
 // Run runs the member until ctx ends, and returns nil then, or until the log or the
@@ -16,7 +17,7 @@ func (r *Replica[R]) Run(ctx context.Context) error {
 	// When raftLoop ends, it closes the queues of the other two, which end after what is in them.
 	g.Go(func() error { r.raftLoop(ctx); return nil })
 	g.Go(func() error { return r.appendLoop(ctx) })
-	g.Go(r.applyLoop)
+	g.Go(func() error { return r.applyLoop(knob.DelayOf(ctx)) })
 	err := g.Wait()
 	r.stop()
 	return cmp.Or(err, r.log.Close()) // after a failure, Close returns the same

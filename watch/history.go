@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -47,6 +48,7 @@ func (s *Stream) readHistory(ctx context.Context) error {
 		if err := s.pause(ctx); err != nil {
 			return err
 		}
+		knob.WatchRecent.Reach()
 		began := time.Now()
 		var err error
 		upto, all, err = s.readTable(view)
@@ -60,6 +62,9 @@ func (s *Stream) readHistory(ctx context.Context) error {
 			}
 			return err
 		}
+	}
+	if !all {
+		knob.WatchPiece.Reach()
 	}
 	s.advance(upto, all)
 	return nil

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -53,11 +54,11 @@ func New(o Options) *Hub {
 	if o.ProgressInterval == 0 {
 		o.ProgressInterval = defaultProgressInterval
 	}
-	h := &Hub{options: o, limits: defaultLimits, metrics: newMetrics(o.Metrics)}
+	h := &Hub{options: o, limits: defaultLimits.lowered(), metrics: newMetrics(o.Metrics)}
 	head := o.View().Revision
 	h.head.Store(int64(head))
 	h.mu.index = newIndex()
-	h.mu.recent = recent{limit: o.RecentBytes, from: head + 1}
+	h.mu.recent = recent{limit: knob.Apply(knob.WatchRecent, o.RecentBytes), from: head + 1}
 	h.mu.streams = map[*Stream]struct{}{}
 	return h
 }

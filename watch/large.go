@@ -3,6 +3,7 @@ package watch
 import (
 	"iter"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -14,6 +15,7 @@ func (s *Stream) AllowLarge() {
 
 // large returns the events of a cursor at one revision, read from the table.
 func (h *Hub) large(c *cursor, at state.Revision) iter.Seq2[Event, error] {
+	knob.WatchRevision.Reach()
 	view, span := h.options.View(), state.Span{Key: []byte(c.sub.key), End: []byte(c.sub.end)}
 	return func(yield func(Event, error) bool) {
 		for e, err := range view.History(span, at, at) {

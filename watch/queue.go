@@ -1,6 +1,9 @@
 package watch
 
-import "github.com/kvorum/kvorum/state"
+import (
+	"github.com/kvorum/kvorum/internal/base/knob"
+	"github.com/kvorum/kvorum/state"
+)
 
 // delivery is an event for the cursors of a subscription. A delivery without a
 // subscription marks the place of the next reply.
@@ -41,6 +44,7 @@ func (q *queue) push(batch []delivery, l *limits) (ok bool) {
 		bytes += eventBytes(d.event)
 	}
 	if q.full || len(q.deliveries)+len(batch) > l.queueEvents || q.bytes+bytes > l.queueBytes {
+		knob.WatchQueue.Reach()
 		q.full = true
 		for _, d := range batch {
 			q.drop(d.sub, d.event.Revision)

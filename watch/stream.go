@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -93,6 +94,14 @@ var defaultLimits = limits{
 	queueEvents: 4096, queueBytes: 1 << 20, replies: 128,
 	messageBytes: 32 << 10, revisionBytes: 4 << 20,
 	pieceBytes: 256 << 10, pieceRevisions: 10_000,
+}
+
+// lowered returns the limits after package knob has been applied.
+func (l limits) lowered() limits {
+	l.queueEvents = knob.Apply(knob.WatchQueue, l.queueEvents)
+	l.revisionBytes = knob.Apply(knob.WatchRevision, l.revisionBytes)
+	l.pieceBytes = knob.Apply(knob.WatchPiece, l.pieceBytes)
+	return l
 }
 
 // cursor is the position of one watcher in history.

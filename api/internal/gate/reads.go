@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/yield"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/metric"
@@ -177,7 +178,10 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 	case len(r.RangeEnd) == 0:
 		response, err = view.Range(r)
 	case inPieces:
-		response, pieces, err = view.RangeInPieces(r, admit, piecesMin)
+		response, pieces, err = view.RangeInPieces(r, admit, knob.Apply(knob.RangeWhole, int64(piecesMin)))
+		if pieces != nil {
+			knob.RangeWhole.Reach()
+		}
 	default:
 		if response, err = view.AdmittedRange(r, admit); err == nil && state.AnswerBytes(response) > largeResponseBytes {
 			err = l.Start()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -45,7 +46,7 @@ func (s kv) sendPieces(stream grpc.ServerStream, list gate.List) error {
 	bytesMax := min(gate.ListPieceBytes, s.options.RequestBytesMax)
 	var message rpc.Messages
 	var piece []byte // a RangeResponse
-	for keysMax := firstPieceKeys; ; keysMax = min(2*keysMax, bytesMax) {
+	for keysMax := knob.Apply(knob.RangePiece, firstPieceKeys); ; keysMax = min(2*keysMax, bytesMax) {
 		piece = piece[:0]
 		keys := 0
 		done, err := list.Next(func(pair []byte) bool {
@@ -67,5 +68,6 @@ func (s kv) sendPieces(stream grpc.ServerStream, list gate.List) error {
 		if err := stream.SendMsg(&message); err != nil || done {
 			return err
 		}
+		knob.RangePiece.Reach()
 	}
 }

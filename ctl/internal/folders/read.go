@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/format/expiring"
@@ -81,7 +82,7 @@ func (r *reader) folder(ctx context.Context) plan.Folder {
 		var progress tty.Bar
 		defer func() { progress.Finish() }()
 		for from, limit, done := r.from, int64(1000), int64(0); ; {
-			page, err := r.get(ctx, from, clientv3.WithLimit(limit))
+			page, err := r.get(ctx, from, clientv3.WithLimit(knob.Apply(knob.FolderPage, limit)))
 			if err != nil {
 				yield(plan.Key{}, err)
 				return
@@ -100,6 +101,7 @@ func (r *reader) folder(ctx context.Context) plan.Folder {
 			if !page.More {
 				return
 			}
+			knob.FolderPage.Reach()
 			done += int64(len(page.Kvs))
 			progress.Set(done)
 			from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"

@@ -34,6 +34,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
@@ -168,7 +169,7 @@ var ErrTooLarge = errors.New("the keys and values are too large")
 func read(
 	ctx context.Context, store coord.Store, key, end string, timeout time.Duration, bytesMax int64,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
-	request := &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: 100}
+	request := &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: knob.Apply(knob.ViewPage, int64(100))}
 	for total := int64(0); ; {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		page, err := store.KV.Range(limited, request)
@@ -190,9 +191,10 @@ func read(
 		if !page.More || len(page.Kvs) == 0 {
 			return kvs, header, nil
 		}
+		knob.ViewPage.Reach()
 		request = &pb.RangeRequest{
 			Key: []byte(string(kvs[len(kvs)-1].Key) + "\x00"), RangeEnd: request.RangeEnd, Revision: header.Revision,
-			Limit: min(max(int64(len(page.Kvs))*pageBytes/size, 1), 10_000),
+			Limit: min(max(int64(len(page.Kvs))*pageBytes/size, 1), knob.Apply(knob.ViewPage, int64(10_000))),
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
@@ -102,7 +103,8 @@ func MayBeSplit(changed []*mvccpb.KeyValue) bool {
 	for _, kv := range changed {
 		keys[kv.ModRevision]++
 		size[kv.ModRevision] += len(kv.Value)
-		if keys[kv.ModRevision] >= largeKeys || size[kv.ModRevision] >= largeBytes {
+		if keys[kv.ModRevision] >= knob.Apply(knob.SettleChange, largeKeys) || size[kv.ModRevision] >= largeBytes {
+			knob.SettleChange.Reach()
 			return true
 		}
 	}

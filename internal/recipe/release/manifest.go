@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
@@ -65,7 +66,11 @@ func (all blobs) addPages(m manifest) (pages []blob) {
 	size := 0
 	for i, name := range slices.Sorted(maps.Keys(m)) {
 		page, size = append(page, entry{[]byte(name), m[name]}), size+len(name)+entryOverhead
-		if sha256.Sum256([]byte(name))[0]%pageNames == 0 || size >= pageBytes || i == len(m)-1 {
+		isFull := size >= knob.Apply(knob.ReleasePage, pageBytes)
+		if isFull {
+			knob.ReleasePage.Reach()
+		}
+		if sha256.Sum256([]byte(name))[0]%pageNames == 0 || isFull || i == len(m)-1 {
 			pages, page, size = append(pages, all.add(encode(page))), nil, 0
 		}
 	}

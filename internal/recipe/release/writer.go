@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -42,7 +43,7 @@ type writer struct {
 
 // lock returns a writer, which the caller must close. It does not wait for another one.
 func (f Folder) lock(ctx context.Context) (*writer, error) {
-	w := &writer{folder: f, limits: plan.Limits{Changes: 1 << 16, Bytes: 3 << 19}}
+	w := &writer{folder: f, limits: plan.Limits{Changes: knob.Apply(knob.ReleaseStep, 1<<16), Bytes: 3 << 19}}
 	ctx, cancel := context.WithTimeout(ctx, max(LockTTL, f.Timeout))
 	defer cancel()
 	var granted time.Time
@@ -185,6 +186,7 @@ func (w *writer) write(
 		case err != nil || last:
 			return revision, err
 		default:
+			knob.ReleaseStep.Reach()
 			done += n
 		}
 	}

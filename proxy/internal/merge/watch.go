@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
@@ -76,7 +77,7 @@ type storeRevision struct {
 // NewWatches returns Watches without clients. The caller closes them.
 func NewWatches(o WatchOptions) *Watches {
 	if o.QueueBytesMax == 0 {
-		o.QueueBytesMax = 8 << 20
+		o.QueueBytesMax = knob.Apply(knob.ProxyQueue, 8<<20)
 	}
 	if o.ResponseMax == 0 {
 		o.ResponseMax = 2 << 20
@@ -296,7 +297,8 @@ const sendBytes = 32 << 10
 func sendAll(stream watchStream, all []response) error {
 	var encoded rpc.Messages
 	for i, r := range all {
-		if len(r.events) > inPiecesBytes {
+		if len(r.events) > knob.Apply(knob.ProxyWhole, inPiecesBytes) {
+			knob.ProxyWhole.Reach()
 			if err := stream.SendMsg(&encoded); err != nil {
 				return err
 			}
@@ -504,6 +506,7 @@ func (w *Watches) sendEvents(x *watcher, header *pb.ResponseHeader, events []byt
 		s.passNextProgress()
 	}
 	if waiting > w.options.QueueBytesMax {
+		knob.ProxyQueue.Reach()
 		w.pause(x)
 	}
 	return wake
