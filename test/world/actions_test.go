@@ -4,23 +4,46 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
-// An action is something that happens to a deployment.
+// An action is something that happens to a deployment. It has either inject or do.
 type action struct {
 	name    string
-	targets []string // a step names one of them
-	do      func(w *world, target string, length time.Duration)
+	targets []string // a step names one of them; words in it may be roles
 
-	harmless bool // the guarantees of recovery hold even while it is in progress
-	manual   bool // it is generated only if the flag -actions names it
-	long     bool // it takes minutes, so it is manual in runs of less than ten
+	inject injection // a fault of one machine, which excuses only that machine and the clients behind it
+	do     func(w *world, target string, length time.Duration)
+	harm   harm // of do
 
-	fits func(schedule) bool // whether it is possible in a setup; nil: in all
+	// evidence names what must succeed during do, usually a command, if the step is to count as effective.
+	evidence string
 
-	meetsRollout bool // the generator often starts a good release shortly before it
+	fits    func(schedule) bool // whether it is possible in a setup; nil: in all
+	uses    []string            // the workloads that it needs
+	spare   bool                // it needs the spare member; see takeSpareMember
+	rollout int                 // the percentage of its generated steps that take place during a rollout
+	calm    time.Duration       // if it is alone in its burst, it waits for this time without a fault, since its checks need that
+
+	brief  bool // if it is alone in its burst, clients must get over it within seconds; see startProbes
+	manual bool // it is generated only if the flag -actions names it
+	long   bool // it takes minutes, so only long runs have it
 }
+
+// An injection begins a fault.
+type injection func(*machine) (end func())
+
+// harm says whom an action excuses from the guarantees of recovery while it is in progress.
+type harm int
+
+const (
+	outage   harm = iota // everybody
+	upset                // nobody, but single requests may fail
+	harmless             // nobody, and it does not count as a fault
+)
 
 const (
 	breakForGood = "break-for-good"
@@ -28,48 +51,78 @@ const (
 )
 
 // Half of all faults strike a member.
-var anyMachine = slices.Concat(memberNames, memberNames, programNames, agentNames[:1], []string{proxyName, operatorName})
+var (
+	anyMember  = []string{leaderRole, leaderRole, followerRole, followerRole, memberNames[0]}
+	anyMachine = slices.Concat(anyMember, anyMember, programNames, agentNames[:1],
+		[]string{holderRole, workerRole, canaryRole, previousRole, previousRole, proxyName, operatorName})
+)
 
-func hasPasswords(s schedule) bool { return s.has(withPasswords) }
-func hasFleet(s schedule) bool     { return s.has(withFleet) }
-func hasPrograms(s schedule) bool  { return !s.has(withFleet) }
+func hasPasswords(s schedule) bool     { return s.has(withPasswords) }
+func hasFleet(s schedule) bool         { return s.has(withFleet) }
+func hasPrograms(s schedule) bool      { return !s.has(withFleet) }
+func hasFormerAddress(s schedule) bool { return s.has(withFormerAddress) }
+
+// allowsCutover excludes the setups with addresses that a cutover does not redirect.
+func allowsCutover(s schedule) bool { return !s.has(withTLS) && !s.has(withFormerAddress) }
+
+var folderOnly = []string{folderWorkload}
 
 var actions = []action{
-	{name: "kill", targets: anyMachine, do: fault(injections["kill"])},
-	{name: "stop", targets: anyMachine, do: fault(injections["stop"])},
-	{name: "freeze", targets: anyMachine, do: fault((*machine).Freeze)},
-	{name: "cut-off", targets: anyMachine, do: fault((*machine).CutOff)},
-	{name: "isolate", targets: memberNames, do: fault(isolate)},
-	{name: "separate", targets: memberNames, do: fault(separate)},
-	{name: "hang", targets: anyMachine, do: func(w *world, target string, _ time.Duration) { w.machines[target].Hang() }},
-	{name: "stall", targets: slices.Concat(programNames, agentNames), do: fault(stall)},
-	{name: "restart-loop", targets: anyMachine, do: restartLoop},
+	{name: "kill", targets: anyMachine, inject: injections["kill"], brief: true, calm: settleTime},
+	{name: "stop", targets: anyMachine, inject: injections["stop"], brief: true, calm: settleTime},
+	{name: "freeze", targets: anyMachine, inject: injections["freeze"], brief: true, calm: settleTime},
+	{name: "cut-off", targets: anyMachine, inject: injections["cut-off"], brief: true, calm: settleTime},
+	{name: "isolate", targets: anyMember, inject: isolate, brief: true, calm: settleTime},
+	{name: "separate", targets: anyMember, inject: separate},
+	{name: "stall", targets: slices.Concat(programNames[2:], agentNames, []string{holderRole, workerRole, canaryRole}), inject: stall},
+	{name: "restart-loop", targets: anyMachine, inject: restartLoop},
+	{name: "slow-network", targets: anyMachine, inject: slowNetwork},
+	{name: "slow-apply", targets: anyMember, inject: slowApply},
+	{name: "hang", targets: anyMachine, do: func(w *world, target string, _ time.Duration) { w.machines[target].Hang() }, harm: upset},
 	{name: "kill-all", do: killAll},
-	{name: "lose-disk", targets: memberNames, do: loseDisk},
-	{name: "damage", targets: []string{"wal m1", "wal m2", "table m1", "table m3"}, do: damage},
-	{name: "lose-all-disks", do: loseAllDisks, fits: hasFleet}, // G1 to G6 exclude it
-	{name: breakForGood, targets: []string{"kill m1", "kill m2", "freeze m1", "freeze m3", "cut-off m1", "isolate m1", "isolate m2"}, do: breakMember},
+	{name: "lose-disk", targets: anyMember, do: loseDisk, harm: upset, spare: true},
+	{name: "damage", targets: combine([]string{"wal", "table"}, anyMember), do: damage, harm: upset, spare: true, evidence: "damage"},
+	{name: "lose-all-disks", do: loseAllDisks, spare: true, fits: hasFleet}, // G1 to G6 exclude it
+	{name: breakForGood, targets: finalTargets, do: breakMachine, harm: upset, evidence: breakForGood},
+	{name: "slow-reader", targets: []string{leaderRole, followerRole, proxyName}, do: readSlowly, harm: harmless, evidence: "slow-reader"},
+	{name: "foreign-cluster", targets: []string{"alone", "outage"}, do: runForeignCluster, harm: harmless, fits: hasFormerAddress, evidence: "foreign-cluster"},
 
-	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
-	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harmless: true},
-	{name: "apply-and-wait", do: applyAndWait, harmless: true},
-	{name: "override", do: override, harmless: true, meetsRollout: true},
-	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease},
-	{name: "subfolder-release", do: releaseSubfolder, harmless: true},
-	{name: "clone", targets: programNames, do: clone, harmless: true, meetsRollout: true},
-	{name: "abort", do: abort, harmless: true},
-	{name: "routine", targets: routineNames, do: runRoutine, harmless: true},
-	{name: "script", targets: scriptTargets(), do: runScript, harmless: true, fits: hasPrograms},
-	{name: "compact", do: compact, harmless: true},
-	{name: "careless", do: (*world).runCareless, harmless: true, fits: hasPasswords},
+	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease}, do: release, harm: harmless, uses: folderOnly},
+	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harm: harmless, uses: folderOnly, evidence: "release rollback"},
+	{name: "apply-and-wait", do: applyAndWait, harm: harmless, uses: folderOnly, evidence: "apply"},
+	{name: "override", do: override, harm: harmless, uses: folderOnly, rollout: 80, calm: recoveryTime, evidence: "put"},
+	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease, harm: upset, uses: folderOnly},
+	{name: "subfolder-release", do: releaseSubfolder, harm: harmless, evidence: "apply"},
+	{name: "clone", targets: append([]string{canaryRole}, programNames...), do: clone, harm: harmless, uses: folderOnly, rollout: 50, calm: recentTime},
+	{name: "abort", do: abort, harm: harmless, uses: folderOnly, rollout: 100, evidence: "release abort"},
+	{name: "routine", targets: routineNames, do: runRoutine, harm: harmless, evidence: "routine"},
+	{name: "script", targets: scriptTargets(), do: runScript, harm: harmless, fits: hasPrograms, uses: []string{keysWorkload, jobsWorkload}},
+	{name: "compact", do: compact, harm: harmless, evidence: "compaction"},
+	{name: "careless", do: (*world).runCareless, harm: harmless, fits: hasPasswords},
 	{name: "quota", targets: []string{"/shop/", "/kvorum/releases//shop/", "/kvorum/reports//shop/"}, do: exhaustQuota},
-	{name: "move-leader", targets: memberNames, do: command(rootUser, "move-leader %s")},
-	{name: "replace", targets: memberNames, do: replaceMember},
-	{name: "restore", targets: []string{"bumped", "unbumped", "archive", "recover"}, do: restoreBackup, meetsRollout: true},
-	{name: "password", targets: []string{"same", "new"}, do: setPassword, fits: hasPasswords},
-	{name: "cutover", targets: []string{"orderly", "forced"}, do: cutOver, meetsRollout: true, long: true},
+	{name: "move-leader", targets: []string{followerRole}, do: command(rootUser, "move-leader %s"), harm: upset, evidence: "move-leader"},
+	{name: "replace", targets: anyMember, do: replaceMember, harm: upset, spare: true, evidence: "member remove"},
+	{name: "restore", targets: []string{"bumped", "unbumped", "archive", "recover"}, do: restoreBackup, spare: true, rollout: 50, evidence: "restore"},
+	{name: "password", targets: []string{"same", "new"}, do: setPassword, spare: true, fits: hasPasswords}, // a restore would undo it
+	{name: "cutover", targets: []string{"orderly", "forced"}, do: cutOver, spare: true, fits: allowsCutover, rollout: 50, calm: recoveryTime, long: true},
 
 	{name: seriesAction, targets: []string{"3"}, do: releaseSeries, manual: true},
+}
+
+// finalTargets are the faults that may last for good. Half of them strike a member.
+var finalTargets = slices.Concat(
+	combine([]string{"kill", "freeze", "cut-off", "isolate", "isolate"}, anyMember),
+	combine([]string{"kill", "freeze", "cut-off"}, slices.Concat(programNames, agentNames[:1], []string{holderRole, canaryRole, proxyName, balancerName})),
+)
+
+// combine returns each first word followed by each second one.
+func combine(firsts, seconds []string) (targets []string) {
+	for _, first := range firsts {
+		for _, second := range seconds {
+			targets = append(targets, first+" "+second)
+		}
+	}
+	return targets
 }
 
 func actionNamed(name string) action {
@@ -80,17 +133,60 @@ func actionNamed(name string) action {
 	return actions[i]
 }
 
-// injections are the faults that other actions combine, by the names of their own actions.
-var injections = map[string]func(*machine) (end func()){
-	"kill":   func(m *machine) func() { return m.stop((*process).kill) },
-	"stop":   func(m *machine) func() { return m.stop((*process).terminate) },
-	"freeze": (*machine).Freeze, "cut-off": (*machine).CutOff, "isolate": isolate,
+func (a action) needsSpare(target string) bool {
+	return a.spare || a.name == breakForGood && namesMember(target)
 }
 
-// fault returns an action that injects a fault into its target for the length of the step.
-func fault(inject func(*machine) (end func())) func(*world, string, time.Duration) {
+// perform runs a step whose target is resolved, and reports whether it has taken effect.
+func (a action) perform(w *world, s step, isAlone bool) bool {
+	if a.inject != nil {
+		m := w.machines[s.Target]
+		wasRunning := m.isRunning()
+		defer m.strike(a.inject)()
+		if isAlone && a.brief {
+			defer w.expectRemoval(m)()
+		}
+		time.Sleep(time.Duration(s.For))
+		if s.Held {
+			w.awaitRecovery()
+			w.tally.add(checked+"recoveries during a fault", 1)
+		}
+		return wasRunning
+	}
+	if a.harm != harmless {
+		defer w.disturb(a.harm)()
+	}
+	before := w.tally.get(succeeded + a.evidence)
+	a.do(w, s.Target, time.Duration(s.For))
+	return a.evidence == "" || w.tally.get(succeeded+a.evidence) > before
+}
+
+// injections are the faults that other actions combine, by the names of their own actions.
+var injections = map[string]injection{
+	"kill":    muting(func(m *machine) func() { return m.stop((*process).kill) }),
+	"stop":    muting(func(m *machine) func() { return m.stop((*process).terminate) }),
+	"freeze":  muting(freeze),
+	"cut-off": muting((*machine).CutOff),
+	"isolate": isolate,
+}
+
+// muting marks a fault during which the machine sends no heartbeats.
+func muting(inject injection) injection {
+	return func(m *machine) func() { return both(raise(&m.mutes), inject(m)) }
+}
+
+// raise increases a counter until end is called.
+func raise(counter *atomic.Int64) (end func()) {
+	counter.Add(1)
+	return func() { counter.Add(-1) }
+}
+
+func both(first, second func()) func() { return func() { first(); second() } }
+
+// fault returns a function that injects a fault into its target for a time.
+func fault(inject injection) func(*world, string, time.Duration) {
 	return func(w *world, target string, length time.Duration) {
-		defer inject(w.machines[target])()
+		defer w.machines[target].strike(inject)()
 		time.Sleep(length)
 	}
 }
@@ -124,17 +220,25 @@ func separate(m *machine) (end func()) {
 	return m.Separate(m.w.machines[next].Host)
 }
 
-func stall(m *machine) (end func()) {
-	m.stalls.Add(1)
-	return func() { m.stalls.Add(-1) }
+func freeze(m *machine) (end func())    { return both(m.Freeze(), raise(&m.freezes)) }
+func stall(m *machine) (end func())     { return raise(&m.stalls) }
+func slowApply(m *machine) (end func()) { return raise(&m.lags) }
+
+// slowNetwork makes round trips take up to twice the time after which clients regard a member as silent.
+func slowNetwork(m *machine) (end func()) {
+	return m.Slow(between(m.w.newRandom(), 50*time.Millisecond, 500*time.Millisecond))
 }
 
-// restartLoop kills each new process, at a different point of its start.
-func restartLoop(w *world, target string, length time.Duration) {
-	for end, life := time.Now().Add(min(length, time.Minute)), time.Millisecond; time.Now().Before(end); life *= 3 {
-		w.machines[target].stop((*process).kill)()
-		time.Sleep(restartDelay + life%(5*time.Second))
-	}
+// restartLoop kills each new process, at a different point of its start, for at most a minute.
+func restartLoop(m *machine) (end func()) {
+	ctx, cancel := context.WithTimeout(m.w.ctx, time.Minute)
+	m.w.running.Go(func() {
+		for life, ok := time.Millisecond, true; ok; life = 3 * life % (5 * time.Second) {
+			m.stop((*process).kill)()
+			ok = pause.For(ctx, restartDelay+life)
+		}
+	})
+	return cancel
 }
 
 func killAll(w *world, _ string, length time.Duration) {
@@ -142,19 +246,18 @@ func killAll(w *world, _ string, length time.Duration) {
 	time.Sleep(length)
 }
 
-// breakMember injects a fault that lasts until the run ends. The target is "FAULT MEMBER".
-func breakMember(w *world, target string, _ time.Duration) {
-	for range recoveryTime / time.Second {
-		if w.reduced.CompareAndSwap(false, true) {
-			kind, name, _ := strings.Cut(target, " ")
-			m := w.machines[name]
-			m.lost.Store(true)
-			context.AfterFunc(w.ctx, injections[kind](m))
-			return
-		}
-		time.Sleep(time.Second)
+// breakMachine injects a fault that lasts until the run ends. The target is "FAULT MACHINE". It strikes at most one member
+// and one other machine, so that some workers remain.
+func breakMachine(w *world, target string, _ time.Duration) {
+	kind, name, _ := strings.Cut(target, " ")
+	m := w.machines[name]
+	if !m.isMember() && !w.lostClient.CompareAndSwap(false, true) {
+		return
 	}
-	w.logf("skipped: the cluster has no member to spare")
+	m.lost.Store(true)
+	m.faults.Add(1)
+	context.AfterFunc(w.ctx, injections[kind](m))
+	w.tally.add(succeeded+breakForGood, 1)
 }
 
 func release(w *world, kind string, length time.Duration) { w.rollOut(w.newName(kind), length) }
@@ -185,27 +288,23 @@ func exhaustQuota(w *world, prefix string, length time.Duration) {
 
 // replaceMember removes a member as docs/members.md describes, and lets its machine join again.
 func replaceMember(w *world, target string, _ time.Duration) {
-	w.withSpareMember(func() {
-		m := w.machines[target]
-		defer m.stop((*process).terminate)()
-		<-m.current.Load().exited
-		w.operate(rootUser, "", "member remove %s", target)
-		m.erase()()
-	})
+	m := w.machines[target]
+	defer m.stop((*process).terminate)()
+	<-m.current.Load().exited
+	w.operate(rootUser, "", "member remove %s", target)
+	m.erase()()
 }
 
 // setPassword sets the shop's password. After a new one, the team restarts its processes.
 func setPassword(w *world, target string, length time.Duration) {
-	w.withSpareMember(func() { // a restore would bring the old password back
-		if target == "new" {
-			w.password.Add(1)
-		}
-		w.insist(w.passwordOf(shopUser)+"\n", "user passwd %s --interactive=false", shopUser)
-		if target == "new" {
-			time.Sleep(length)
-			w.restartServices()
-		}
-	})
+	if target == "new" {
+		w.password.Add(1)
+	}
+	w.insist(w.passwordOf(shopUser)+"\n", "user passwd %s --interactive=false", shopUser)
+	if target == "new" {
+		time.Sleep(length)
+		w.restartServices()
+	}
 }
 
 func (w *world) restartServices() {

@@ -26,7 +26,7 @@ type balancer struct {
 
 const balancerCheckInterval = 2 * time.Second // also the timeout of a check, and of a dial
 
-func (w *world) hasBalancer() bool { return w.has(withTCPBalancer) || w.has(withHTTP2Balancer) }
+func (s schedule) hasBalancer() bool { return s.has(withTCPBalancer) || s.has(withHTTP2Balancer) }
 
 func (w *world) runBalancer(p *process) error {
 	listener, err := p.sockets.Listen(p.ctx, "tcp", p.address(clientPort))

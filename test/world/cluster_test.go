@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/knob"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/server"
 )
@@ -21,6 +23,7 @@ import (
 const (
 	clientPort = 379
 	peerPort   = 380
+	tlsPort    = 381 // for clients, in addition to clientPort
 )
 
 func (m *machine) isMember() bool {
@@ -39,23 +42,25 @@ func (w *world) backupDir() string { return filepath.Join(w.dir, "backups") }
 
 // runMember runs a server with the flags of the Helm chart, with which it replaces its lost data by itself.
 func (w *world) runMember(p *process) error {
+	advertised, isOfCluster := p.url(w.advertisedPort()), slices.Contains(memberNames, p.name)
 	flags := []string{
 		"--name=" + p.name, "--data-dir=" + p.dataDir(),
-		"--listen-client-urls=" + p.url(clientPort), "--advertise-client-urls=" + p.url(clientPort),
+		"--listen-client-urls=" + strings.Join(slices.Compact([]string{p.url(clientPort), advertised}), ","),
+		"--advertise-client-urls=" + advertised,
 		"--listen-peer-urls=" + p.url(peerPort),
 		"--auto-compaction-retention=5m", "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
 		"--snapshot-count=500", "--snapshot-catchup-entries=100", // so that a member soon needs a snapshot
 	}
-	flags = append(flags, w.followFlags(p)...)
-	if p.name != standbyName {
+	flags = slices.Concat(flags, w.followFlags(p), w.tlsFlags())
+	if isOfCluster {
 		flags = append(flags, "--initial-cluster-state=auto", "--join="+strings.Join(w.memberURLs(peerPort), ","))
 	}
-	if w.has(withBackups) && p.name != standbyName {
+	if w.has(withBackups) && isOfCluster {
 		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
 	}
 	settings, _, err := config.ParseEmbedded(flags, nil)
 	must(err)
-	ctx, stop := context.WithCancelCause(context.WithoutCancel(p.ctx))
+	ctx, stop := context.WithCancelCause(knob.WithDelay(context.WithoutCancel(p.ctx), p.delay))
 	defer stop(nil)
 	ended := make(chan error, 1)
 	go func() {
@@ -84,6 +89,16 @@ func (w *world) runMember(p *process) error {
 	<-ended
 	must(os.RemoveAll(p.dataDir()))
 	return os.Rename(image, p.dataDir())
+}
+
+// delay holds up a loop of a member that is frozen or slow. The network of a thawed member works up to 100 ms before its
+// loops do, so requests can arrive before the tick that notices the freeze.
+func (p *process) delay(at knob.Point) {
+	if at == knob.BeforeApply && p.lags.Load() > 0 {
+		time.Sleep(between(p.w.newRandom(), 0, 400*time.Millisecond))
+	}
+	for p.freezes.Load() > 0 && !p.isKilled() && pause.For(p.w.ctx, 100*time.Millisecond) {
+	}
 }
 
 // copyDirectory copies a directory, which need not exist. It leaves holes in place of preallocated space.
@@ -131,33 +146,66 @@ func copyFile(to, from string) error {
 }
 
 func (w *world) runProxy(p *process) error {
-	return proxy.Run(p.ctx, proxy.Options{
-		Endpoints: p.endpoints(), Listen: p.address(clientPort), Logger: w.logger(p.name),
-	})
+	o := proxy.Options{Endpoints: p.endpoints(), Listen: p.address(clientPort), Logger: w.logger(p.name)}
+	if files := w.tlsFiles(); p.usesTLS() {
+		o.Upstream = proxy.TLS{CertFile: files.Cert, KeyFile: files.Key, TrustedCAFile: files.CA}
+	}
+	return proxy.Run(p.ctx, o)
 }
 
 // checkMembers returns an error unless all members serve, other than one that is broken for good.
 func (w *world) checkMembers() error {
+	return w.checkServing(func(m *machine) bool { return m.lost.Load() })
+}
+
+func (w *world) checkServing(isExempt func(*machine) bool) error {
 	for _, name := range memberNames {
 		m := w.machines[name]
-		if p := m.live(); !m.lost.Load() && (p == nil || !p.ready.Load()) {
+		if p := m.live(); !isExempt(m) && (p == nil || !p.ready.Load()) {
 			return fmt.Errorf("%s does not serve", name)
 		}
 	}
 	return nil
 }
 
-// withSpareMember runs a step that destroys data, unless an earlier one has left the cluster without a member to spare.
-func (w *world) withSpareMember(destroy func()) {
-	if !w.reduced.CompareAndSwap(false, true) {
-		w.logf("skipped: the cluster has no member to spare")
+func (w *world) hasLostMember() bool {
+	return slices.ContainsFunc(memberNames, func(name string) bool { return w.machines[name].lost.Load() })
+}
+
+// takeSpareMember waits until no other step has left the cluster without a member to spare, and reserves that member. It
+// fails if one is broken for good.
+func (w *world) takeSpareMember() bool {
+	for !w.reduced.CompareAndSwap(false, true) {
+		if w.hasLostMember() {
+			return false
+		}
+		time.Sleep(250 * time.Millisecond)
+	}
+	return true
+}
+
+// returnSpareMember ends the reservation once the cluster has three voters that serve.
+func (w *world) returnSpareMember() {
+	if w.hasLostMember() {
 		return
 	}
-	destroy()
-	w.running.Go(func() {
-		for w.checkMembers() != nil && w.ctx.Err() == nil {
-			time.Sleep(time.Second)
-		}
+	w.burst.Go(func() {
+		w.awaitRecovered(recovery{progress, func() error {
+			if err := w.checkMembers(); err != nil {
+				return err
+			}
+			return w.checkVoters()
+		}}, w.isDisturbed)
 		w.reduced.Store(false)
+	})
+}
+
+func (w *world) checkVoters() error {
+	return w.machines[observerName].start().run(func(p *process) error {
+		list, err := p.command(p.ctx, rootUser, "", "member", "list", "-w", "json")
+		if err == nil && (strings.Count(list, `"clientURLs"`) != len(memberNames) || strings.Contains(list, `"isLearner":true`)) {
+			return fmt.Errorf("the members are %s", list)
+		}
+		return err
 	})
 }

@@ -16,49 +16,47 @@ import (
 )
 
 func loseDisk(w *world, target string, length time.Duration) {
-	w.withSpareMember(func() { fault((*machine).erase)(w, target, length) })
+	defer w.machines[target].erase()()
+	time.Sleep(length)
 }
 
 // loseAllDisks lets the members start a new cluster, which the operator sets up after a while.
 func loseAllDisks(w *world, _ string, length time.Duration) {
-	w.withSpareMember(func() {
-		w.unprotected.Store(true)
-		defer w.unprotected.Store(false)
-		if w.has(withPasswords) {
-			time.Sleep(carelessTimeout)
-		}
-		w.era.Add(1)
-		w.emptied.Store(true)
-		resume := w.onMembers((*machine).erase)
-		w.era.Add(1)
-		resume()
-		time.Sleep(length)
-		w.await(progress, stepTimeMax, w.checkMembers)
-		w.provision()
-		w.restartServices()
-	})
+	w.unprotected.Store(true)
+	defer w.unprotected.Store(false)
+	if w.has(withPasswords) {
+		time.Sleep(carelessTimeout)
+	}
+	w.era.Add(1)
+	w.emptied.Store(true)
+	resume := w.onMembers((*machine).erase)
+	w.era.Add(1)
+	resume()
+	time.Sleep(length)
+	w.await(progress, stepTimeMax, w.checkMembers)
+	w.provision()
+	w.restartServices()
 }
 
 // damage stops a member, and flips a bit in one of its files. The target is "DIRECTORY MEMBER".
 func damage(w *world, target string, length time.Duration) {
-	w.withSpareMember(func() {
-		dir, name, _ := strings.Cut(target, " ")
-		m, random := w.machines[name], rand.New(rand.NewPCG(w.Seed, uint64(length)))
-		defer m.stop((*process).terminate)()
-		<-m.current.Load().exited
-		files, _ := filepath.Glob(filepath.Join(m.dataDir(), dir, "*")) // the pattern is valid
-		for _, i := range random.Perm(len(files)) {
-			content, _ := os.ReadFile(files[i]) // a directory is skipped like an empty file
-			if used := len(bytes.TrimRight(content, "\x00")); used > 0 {
-				at := random.IntN(used)
-				content[at] ^= 1 << random.IntN(8)
-				must(os.WriteFile(files[i], content, 0))
-				w.logf("damaged byte %d of %d in %s", at, used, filepath.Base(files[i]))
-				break
-			}
+	dir, name, _ := strings.Cut(target, " ")
+	m, random := w.machines[name], rand.New(rand.NewPCG(w.Seed, uint64(length)))
+	defer m.stop((*process).terminate)()
+	<-m.current.Load().exited
+	files, _ := filepath.Glob(filepath.Join(m.dataDir(), dir, "*")) // the pattern is valid
+	for _, i := range random.Perm(len(files)) {
+		content, _ := os.ReadFile(files[i]) // a directory is skipped like an empty file
+		if used := len(bytes.TrimRight(content, "\x00")); used > 0 {
+			at := random.IntN(used)
+			content[at] ^= 1 << random.IntN(8)
+			must(os.WriteFile(files[i], content, 0))
+			w.tally.add(succeeded+"damage", 1)
+			w.logf("damaged byte %d of %d in %s", at, used, filepath.Base(files[i]))
+			break
 		}
-		time.Sleep(length)
-	})
+	}
+	time.Sleep(length)
 }
 
 // restoreBackup replaces the cluster with an earlier state, as docs/backup.md describes. The first member gets that state,
@@ -74,24 +72,23 @@ func restoreBackup(w *world, target string, length time.Duration) {
 	} else if target == "recover" {
 		source = survivorSource(first, bump)
 	}
-	w.withSpareMember(func() {
-		w.era.Add(1)
-		defer w.era.Add(1)
-		if source.save() != nil {
-			return
-		}
-		time.Sleep(length)
-		defer w.onMembers(func(m *machine) func() { return m.stop((*process).kill) })()
-		<-first.current.Load().exited
-		must(os.Rename(first.dataDir(), first.oldDataDir()))
-		w.onMembers((*machine).erase)()
-		if err := source.restore(); err != nil {
-			w.broken(progress, fmt.Errorf("the restore fails: %w", err))
-		}
-		must(os.RemoveAll(first.oldDataDir()))
-		restored := time.Now()
-		w.running.Go(func() { w.checkNoRolloutFromBefore(restored) })
-	})
+	w.era.Add(1)
+	defer w.era.Add(1)
+	if source.save() != nil {
+		return
+	}
+	time.Sleep(length)
+	defer w.onMembers(func(m *machine) func() { return m.stop((*process).kill) })()
+	<-first.current.Load().exited
+	must(os.Rename(first.dataDir(), first.oldDataDir()))
+	w.onMembers((*machine).erase)()
+	if err := source.restore(); err != nil {
+		w.broken(progress, fmt.Errorf("the restore fails: %w", err))
+	}
+	must(os.RemoveAll(first.oldDataDir()))
+	w.tally.add(succeeded+"restore", 1)
+	restored := time.Now()
+	w.running.Go(func() { w.checkNoRolloutFromBefore(restored) })
 }
 
 func (m *machine) oldDataDir() string { return filepath.Join(m.dir, "old") }
@@ -117,7 +114,7 @@ func snapshotSource(m *machine, bump uint64) source {
 			must(err)
 			return restore.Run(m.w.ctx, restore.Options{
 				Snapshot: file, DataDir: m.dataDir(), Name: m.name, InitialCluster: seeds,
-				PeerURLs: config.URLs{{Scheme: "http", Host: m.address(peerPort)}}, BumpRevision: bump, Progress: ignoreProgress,
+				PeerURLs: config.URLs{{Scheme: m.w.scheme(peerPort), Host: m.address(peerPort)}}, BumpRevision: bump, Progress: ignoreProgress,
 			})
 		},
 	}

@@ -5,21 +5,29 @@
 //
 // Three servers, a proxy, three programs that use every part of package client, two agents that run "kvorum sync", and
 // an operator who types real commands. They run in a bubble of testing/synctest, and talk through package memnet. Their
-// files are in a tmpfs if the host has one. Functions replace the child processes of sync. One run in five has a fleet
+// files are in a tmpfs if the host has one. Functions replace the child processes of sync. One run in seven has a fleet
 // instead of the programs and agents: twenty machines that follow a folder with Follow, sync or the HTTP poll. Half of
-// the runs have automatic backups, and half a TCP or HTTP/2 load balancer.
+// the runs have automatic backups, and half a TCP or HTTP/2 load balancer. In a fifth, members and their direct clients
+// use TLS with certificates of half a minute. In another fifth, clients list an address at which a foreign cluster may start.
+//
+// Most runs lower some limits of package knob to a few events, keys or bytes, so that small data overflows queues, and is
+// read, sent and written in pieces. The same package delays the loops of a member that is frozen or slow.
 //
 // A cutover moves all clients to a standby 100 ms away, by an orderly or a forced promotion, and then back.
 //
 // Scripts use the same keys, lock and queue through the commands, /api/v1, the v2 API and the JSON gateway, so the same
 // checkers apply to them. The operator's routines, in testdata/routines.txt, cover most other commands and routes. They
-// run during faults too, but must have their results only once the cluster has recovered. Each run ends with one.
+// run during faults too, but must have their results only a minute later, so one that fails is repeated at the end.
 //
 // Each run is a child process of the test, so that a panic or a deadlock of the product is an ordinary failure.
 //
 // # Schedules
 //
-// A schedule is a setup and a list of steps. generate derives one from a seed, with a random subset of the actions.
+// A schedule is a setup and bursts of steps. generate derives one from a seed, with random subsets of the actions and of
+// the workloads. A target may be a role, such as the leader, the holder of the lock or the canary, which is resolved when
+// the step begins. A step that needs a rollout starts one, and one that needs a spare member waits for it. The next burst
+// begins when the checks of the last one have passed, because idle time costs as much CPU time as any other.
+//
 // When a run fails, the test removes steps while the same guarantee still breaks, and prints the result. Save it in
 // testdata to make it a regression test. A seed repeats the schedule, but not the order of goroutines, so a failure may
 // need several attempts. Package sim replays consensus and storage exactly.
@@ -29,12 +37,27 @@
 //	KVORUM_TIER=full go test ./test/world -run TestSeeds -actions A,B  only these actions
 //	KVORUM_TIER=campaign go test ./test/world -run TestRollouts -v     counts of promoted and contained releases
 //
+// With -duration, TestSeeds starts runs until that time has passed. With -v, it reports the steps that took effect, the
+// operations that were checked, and how often each limit was exceeded. It fails if an action never took effect in twenty
+// steps, or if 500 runs have missed an action or a limit.
+//
+// # Recovery and leaks
+//
+// A fault excuses the machine that it strikes, and the clients behind it. All other clients are checked while it lasts,
+// unless two members have failed, or the action stops the whole cluster. They have a minute from the start or end of any
+// fault. If the fault is the only step of its burst, probes also hold a client and the proxy to the manual's seconds.
+//
+// At the end, the load stops. Leases, the keys of recipes, and the goroutines and connections of each running client must
+// then return exactly to their numbers before the first step, and no process may keep a connection that its peer has
+// closed. The clients then stop too. Servers start some parts on demand, so their watchers and goroutines get a fixed
+// allowance. The network counts the packets of each client, which are limited while it is idle and while it fails.
+//
 // # What virtual time cannot show
 //
-//   - A goroutine cannot be suspended, so a frozen process loses its network I/O, but its timers keep running.
+//   - A goroutine cannot be suspended, so a frozen process loses its network I/O, but most of its timers keep running.
+//     A frozen member also stops its ticks, its applies and the timers of its leader's tasks.
 //   - A killed server keeps the files that it had at that moment, synced or not. Packages sim and member lose power.
 //   - The disk thread of the log and DNS wait in the kernel, where virtual time stops. Both are off.
 //   - Computing takes no time, and writes to the network never block, so nothing is ever overloaded.
-//   - There is no TLS: a handshake holds a mutex while it waits, which can stop virtual time too.
 //   - The race detector is of no use, since the commands share a process, and each sets variables of gRPC and cobra.
 package world

@@ -1,16 +1,11 @@
 package world
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"regexp"
-	"runtime"
 	"slices"
-	"strings"
+	"sync"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
@@ -25,71 +20,135 @@ const (
 	oneLockHolder                           // lockHolders.acquired
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
-	progress                                // world.checkProgress, runRoutine
+	progress                                // world.checkPrograms, runRoutine, world.startProbes
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
-	freshDiscovery                          // world.checkDiscovery
+	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
 	separateTeams                           // trespass, world.checkQuota
-	boundedGrowth                           // world.checkGrowth
+	boundedGrowth                           // world.checkLeaks, world.monitorTraffic
 )
 
 const (
-	// recoveryTime is how long a guarantee of recovery may be unmet while no fault is in progress.
+	// recoveryTime is how long a guarantee of recovery may be unmet after a fault has begun or ended.
 	recoveryTime = time.Minute
 
 	// cleanupTime allows for the longest backoff of a job, and for the kernel to give up a connection.
 	cleanupTime = 16 * time.Minute
 )
 
-// A recovery is a guarantee that faults may interrupt.
+// A recovery is a guarantee that faults may interrupt. Its check passes over the machines that are excused.
 type recovery struct {
 	guarantee
 	check func() error
 }
 
-func (w *world) recoveries() []recovery {
-	return []recovery{{progress, w.checkProgress}, {freshConfiguration, w.checkConfiguration}, {freshDiscovery, w.checkDiscovery}}
+// clientRecoveries returns those of the running workloads.
+func (w *world) clientRecoveries() []recovery {
+	all := []recovery{{progress, w.checkPrograms}}
+	if w.runs(folderWorkload) {
+		all = append(all, recovery{freshConfiguration, w.checkConfiguration})
+	}
+	if w.runs(registryWorkload) {
+		all = append(all, recovery{freshDiscovery, w.checkDiscovery})
+	}
+	return all
 }
 
-// monitor checks the guarantees of recovery between the faults.
-func (w *world) monitor() {
+func (w *world) recoveries() []recovery {
+	return append(w.clientRecoveries(), recovery{progress, func() error {
+		return w.checkServing(func(m *machine) bool { return m.isExcused() || m.down.Load() > 0 })
+	}})
+}
+
+// awaitRecovered waits until a check passes. The guarantee is broken if it has failed for recoveryTime, during which no
+// fault has begun or ended, and isExcused was false.
+func (w *world) awaitRecovered(r recovery, isExcused func() bool) {
+	for since := w.now(); ; time.Sleep(500 * time.Millisecond) {
+		err := r.check()
+		if err == nil {
+			return
+		}
+		w.machines[observerName].logf("waiting for G%d: %v", r.guarantee, err)
+		if isExcused() {
+			since = w.now()
+		}
+		if w.now()-max(since, time.Duration(w.changed.Load())) > recoveryTime {
+			w.broken(r.guarantee, fmt.Errorf("for %v: %w", recoveryTime, err))
+		}
+	}
+}
+
+// withMajority returns a recovery that also passes while no client can reach a majority.
+func (w *world) withMajority(r recovery) recovery {
+	return recovery{r.guarantee, func() error {
+		if w.isOut() {
+			return nil
+		}
+		return r.check()
+	}}
+}
+
+// monitor keeps checking the guarantees of recovery, and the traffic of clients, until stop is called.
+func (w *world) monitor() (stop func()) {
+	ctx, cancel := context.WithCancel(w.ctx)
+	var monitors sync.WaitGroup
 	for _, r := range w.recoveries() {
-		w.running.Go(func() {
-			for excused, faults := time.Now(), w.disturbed.Load(); pause.For(w.ctx, 3*time.Second); {
-				var err error
-				if w.disturbances.Load() == 0 {
-					err = r.check()
-				}
-				if now := w.disturbed.Load(); err == nil || now != faults || w.ctx.Err() != nil {
-					excused, faults = time.Now(), now
-				} else if time.Since(excused) > recoveryTime {
-					w.broken(r.guarantee, fmt.Errorf("for %v without a fault: %w", recoveryTime, err))
-				}
+		monitors.Go(func() {
+			for pause.For(ctx, 3*time.Second) {
+				w.awaitRecovered(w.withMajority(r), w.isOut)
 			}
+		})
+	}
+	monitors.Go(func() { w.monitorTraffic(ctx) })
+	return both(cancel, monitors.Wait)
+}
+
+// awaitRecovery waits until all machines that are not excused work. Only what they do from now on counts: it forgets their
+// successes, and changes the folder and the healthy instances.
+func (w *world) awaitRecovery() {
+	for _, name := range w.programNames() {
+		if p, err := w.program(name); err == nil {
+			p.succeeded.Clear()
+		}
+	}
+	w.overloaded.Store(w.baseline != nil && !w.overloaded.Load())
+	w.changed.Store(int64(w.now())) // or else repeated calls could keep the monitor's checks failing
+	if !w.isOut() {
+		w.editFolder()
+	}
+	for _, r := range w.recoveries() {
+		w.awaitRecovered(w.withMajority(r), func() bool {
+			w.beBusy()
+			return w.isOut()
 		})
 	}
 }
 
-func (w *world) awaitRecovery() {
-	for _, r := range w.recoveries() {
-		w.await(r.guarantee, recoveryTime, r.check)
+// checkBurst checks the guarantees after a burst. Linearizability has to wait until no request is in progress.
+func (w *world) checkBurst() {
+	w.awaitRecovery()
+	w.broken(writesOnce, w.history.checkWritesOnce())
+	w.broken(completeWatches, w.history.checkWatches())
+	w.broken(jobsOnce, w.jobs.checkOnce())
+}
+
+// checkEnd checks the guarantees that need the load after the last burst. It runs one routine, and those that were postponed.
+func (w *world) checkEnd() {
+	w.broken(containedReleases, w.checkSubfolder())
+	w.await(separateTeams, recoveryTime, w.checkQuota)
+	runRoutine(w, routineNames[w.Seed%uint64(len(routineNames))], 0)
+	for _, name := range routineNames {
+		if _, ok := w.postponed.Load(name); ok {
+			w.awaitCalm(recoveryTime)
+			runRoutine(w, name, 0)
+		}
 	}
 }
 
-// checkEnd checks all guarantees after the last step.
-func (w *world) checkEnd() {
-	for _, name := range w.programNames() {
-		if p, err := w.program(name); err == nil {
-			p.succeeded.Clear() // successes from before the last fault must not count
-		}
-	}
-	w.awaitRecovery()
-	w.broken(containedReleases, w.checkSubfolder())
-	w.await(noLostJob, cleanupTime, w.jobs.doneCheck())
-	w.await(separateTeams, recoveryTime, w.checkQuota)
-	w.await(boundedGrowth, cleanupTime, w.checkGrowth)
-	time.Sleep(time.Duration(w.calmSince.Load()) + recoveryTime - w.now())
-	runRoutine(w, routineNames[w.Seed%uint64(len(routineNames))], 0)
+// checkAtRest stops the load, and checks the remaining guarantees.
+func (w *world) checkAtRest() {
+	w.rest()
+	w.checkLeaks()
 	w.broken(writesOnce, w.history.checkWritesOnce())
 	w.broken(linearizableKeys, w.history.checkLinearizable())
 	w.broken(completeWatches, w.history.checkWatches())
@@ -99,15 +158,20 @@ func (w *world) checkEnd() {
 // recentTime exceeds the time between two successes of any activity of a working program.
 const recentTime = 20 * time.Second
 
-func (w *world) checkProgress() error { return cmp.Or(w.checkPrograms(), w.checkMembers()) }
-
 func (w *world) checkPrograms() error {
+	isLockStuck := slices.ContainsFunc(programNames, func(name string) bool { return w.machines[name].stalls.Load() > 0 })
 	for _, name := range w.programNames() {
+		if w.machines[name].isExcused() {
+			continue
+		}
 		p, err := w.program(name)
 		if err != nil {
 			return err
 		}
 		for _, activity := range activities {
+			if !w.runs(workloadOf(activity)) || activity == "lock" && isLockStuck { // a stalled holder keeps renewing
+				continue
+			}
 			if last, ok := p.succeeded.Load(activity); !ok || time.Since(last.(time.Time)) > recentTime {
 				return fmt.Errorf("%s cannot %s", name, activity)
 			}
@@ -123,103 +187,47 @@ func (w *world) program(name string) (*program, error) {
 	return nil, fmt.Errorf("%s does not run", name)
 }
 
-// checkDiscovery returns an error unless each program resolves exactly the healthy programs.
+// isHealthy returns what the machine's program should tell its registration.
+func (m *machine) isHealthy() bool { return m.name != programNames[0] || !m.w.overloaded.Load() }
+
+// checkDiscovery returns an error unless each program resolves the healthy programs, and none that is unhealthy or dead.
 func (w *world) checkDiscovery() error {
-	var programs []*program
-	var want []string
+	want := map[string]bool{}
 	for _, name := range w.programNames() {
+		if m := w.machines[name]; m.isMute() || !m.isExcused() { // with another fault, its heartbeats may or may not arrive
+			want[name] = !m.isMute() && m.isHealthy()
+		}
+	}
+	return w.checkResolved(want)
+}
+
+// checkResolved returns an error unless the programs resolve the instances for which want has true, and none for which it
+// has false. It passes if no instance is sure to be healthy, since silent ones then get the traffic.
+func (w *world) checkResolved(want map[string]bool) error {
+	judged := slices.DeleteFunc(slices.Clone(w.programNames()), func(name string) bool { return w.machines[name].isExcused() })
+	if !slices.ContainsFunc(judged, func(name string) bool { return w.machines[name].isHealthy() }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	for _, name := range judged {
 		p, err := w.program(name)
 		if err != nil {
 			return err
 		}
-		programs = append(programs, p)
-		if p.healthy.Load() {
-			want = append(want, name)
-		}
-	}
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-	defer cancel()
-	for _, p := range programs {
 		instances, err := p.client.Resolve(ctx, serviceName)
 		var got []string
 		for _, in := range instances {
+			if len(got) > 0 && in.ID <= got[len(got)-1] || !slices.Contains(programNames, in.ID) {
+				return fmt.Errorf("%s resolves %v", name, instances)
+			}
 			got = append(got, in.ID)
 		}
-		if err != nil || !slices.Equal(got, want) {
-			return fmt.Errorf("%s resolves %v (error: %v), but the healthy instances are %v", p.name, got, err, want)
-		}
-	}
-	return nil
-}
-
-// usage holds the amounts of the resources that could leak, by name.
-type usage map[string]int
-
-// usageMetrics matches the metrics that count for usage.
-var usageMetrics = regexp.MustCompile(`(?m)^(kvorum_connections|etcd_debugging_mvcc_watcher_total|kvorum_proxy_watchers) (\d+)$`)
-
-func (w *world) measure() (usage, error) {
-	const queuesPrefix = "/kvorum/queues/"
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-	defer cancel()
-	leases, err := w.observer.Leases(ctx)
-	if err != nil {
-		return nil, err
-	}
-	remembered := w.jobs.remembered()
-	u := usage{"goroutines": busyGoroutines(), "leases": len(leases.Leases) - remembered, "keys below " + queuesPrefix: -remembered}
-	for _, prefix := range []string{queuesPrefix, "/kvorum/services/", "/kvorum/reports/", lockName} {
-		keys, err := w.observer.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
-		if err != nil {
-			return nil, err
-		}
-		u["keys below "+prefix] += int(keys.Count)
-	}
-	observer := w.machines[observerName].start()
-	defer observer.kill()
-	for _, name := range append(slices.Clone(memberNames), proxyName) {
-		if m := w.machines[name]; !m.lost.Load() {
-			if err := u.addMetrics(ctx, observer.newHTTPClient(m, "")); err != nil {
-				return nil, err
+		for id, isHealthy := range want {
+			if err != nil || slices.Contains(got, id) != isHealthy {
+				return fmt.Errorf("%s resolves %v (error: %v), but the health of the instances is %v", name, got, err, want)
 			}
 		}
 	}
-	return u, nil
-}
-
-// busyGoroutines counts all goroutines except the idle workers of package rpc. A server keeps a bounded number of those
-// after any burst of requests.
-func busyGoroutines() (count int) {
-	records := make([]runtime.StackRecord, 2*runtime.NumGoroutine())
-	n, _ := runtime.GoroutineProfile(records)
-	for _, r := range records[:min(n, len(records))] {
-		frames := runtime.CallersFrames(r.Stack())
-		frame, more := frames.Next()
-		for more && strings.HasPrefix(frame.Function, "runtime.") {
-			frame, more = frames.Next()
-		}
-		if !strings.HasSuffix(frame.Function, "/rpc.(*workers).work") {
-			count++
-		}
-	}
-	return count
-}
-
-func (u usage) addMetrics(ctx context.Context, c *httpClient) error {
-	response, err := c.call(ctx, "GET /metrics", "")
-	for _, match := range usageMetrics.FindAllStringSubmatch(response.body, -1) {
-		u[match[1]] += int(atoi(match[2]))
-	}
-	return err
-}
-
-// checkGrowth returns an error if the deployment uses much more of a resource than before the first step.
-func (w *world) checkGrowth() error {
-	now, err := w.measure()
-	for name, n := range now {
-		if before := max(0, w.baseline[name]); n > before+before/2+20 {
-			return fmt.Errorf("%s: %d, but %d at the start", name, n, before)
-		}
-	}
-	return err
+	return nil
 }

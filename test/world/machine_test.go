@@ -6,6 +6,9 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime/pprof"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,10 +34,16 @@ type machine struct {
 
 	down    atomic.Int64            // while positive, the supervisor starts no process
 	stalls  atomic.Int64            // while positive, the callbacks of programs block
+	freezes atomic.Int64            // while positive, the loops of a member block
+	lags    atomic.Int64            // while positive, a member applies slowly
+	faults  atomic.Int64            // the number in progress that have struck this machine
+	mutes   atomic.Int64            // the number of those that let no request out
 	lost    atomic.Bool             // the machine is broken for good
 	hasKeys atomic.Bool             // a service has accepted keys of the folder, and must not lose them with the store
+	starts  atomic.Int64            // the number of processes so far
 	current atomic.Pointer[process] // the supervisor's latest process
 
+	duties    duties
 	processes sync.Map // the set of *process that run
 }
 
@@ -50,22 +59,35 @@ func (w *world) addMachines(names ...string) {
 }
 
 func (m *machine) address(port int) string { return fmt.Sprintf("%s:%d", m.addr, port) }
-func (m *machine) url(port int) string     { return "http://" + m.address(port) }
+func (m *machine) url(port int) string     { return m.w.scheme(port) + "://" + m.address(port) }
 
 // logf writes a line to the standard error of the machine's processes.
 func (m *machine) logf(format string, args ...any) {
 	fmt.Fprintf(m.w.output(m.name), format+"\n", args...)
 }
 
-// endpoints returns the addresses at which the machine's clients reach the cluster.
-func (m *machine) endpoints() []string {
+// route returns the proxy or balancer through which the machine's clients reach the cluster, or nil.
+func (m *machine) route() *machine {
 	switch w := m.w; {
-	case m.name == programNames[2] && !w.has(withFleet):
-		return []string{w.machines[proxyName].url(clientPort)}
+	case m.name == programNames[2] && !w.has(withFleet), m.name == proxyProbeName, strings.HasPrefix(m.name, "poller"):
+		return w.machines[proxyName]
 	case (m.name == programNames[1] || m.name == agentNames[1]) && w.hasBalancer():
-		return []string{w.machines[balancerName].url(clientPort)}
+		return w.machines[balancerName]
 	}
-	return m.w.memberURLs(clientPort)
+	return nil
+}
+
+// endpoints returns the addresses at which the process reaches the cluster.
+func (p *process) endpoints() []string {
+	if route := p.route(); route != nil {
+		return []string{route.url(clientPort)}
+	}
+	w := p.w
+	urls := w.memberURLs(w.advertisedPort())
+	if p.isFirst && w.has(withFormerAddress) { // a later process might start in an outage, and then uses any cluster that responds
+		urls = slices.Insert(urls, 0, w.machines[foreignName].url(w.advertisedPort()))
+	}
+	return urls
 }
 
 // A process is one run of a program on a machine.
@@ -76,6 +98,8 @@ type process struct {
 	ctx     context.Context // selects the simulated network; ends with the signal that stops the process
 	signal  context.CancelCauseFunc
 	exited  chan struct{}
+	label   string // unique; its goroutines have it in profiles
+	isFirst bool   // it is a supervised process that has started before the first step
 
 	ready   atomic.Bool // of a member
 	service service     // of a program or agent
@@ -83,7 +107,7 @@ type process struct {
 }
 
 func (m *machine) start() *process {
-	p := &process{machine: m, sockets: m.Start(), exited: make(chan struct{})}
+	p := &process{machine: m, sockets: m.Start(), exited: make(chan struct{}), label: fmt.Sprint(m.name, "/", m.starts.Add(1))}
 	p.service.p = p
 	ctx := socket.WithListen(resolve.WithNetwork(m.w.ctx, p.sockets.Dial), p.sockets.Listen)
 	p.ctx, p.signal = context.WithCancelCause(ctx)
@@ -91,12 +115,13 @@ func (m *machine) start() *process {
 }
 
 // run runs the main function of a process.
-func (p *process) run(main func(*process) error) error {
+func (p *process) run(main func(*process) error) (err error) {
 	p.processes.Store(p, true)
 	defer close(p.exited)
 	defer p.processes.Delete(p)
 	defer p.kill()
-	return main(p)
+	pprof.Do(context.Background(), pprof.Labels(processLabel, p.label), func(context.Context) { err = main(p) })
+	return err
 }
 
 // kill is SIGKILL. The goroutines of the process still have to return, but nobody hears from them again.
@@ -121,6 +146,7 @@ func (m *machine) supervise(main func(*process) error) {
 				continue
 			}
 			p := m.start()
+			p.isFirst = m.current.Load() == nil
 			m.current.Store(p)
 			m.w.running.Go(func() {
 				_ = p.run(func(p *process) error {
@@ -169,6 +195,9 @@ func (p *process) connect(user string) *client.Client {
 	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx)}
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
+	}
+	if p.usesTLS() {
+		must(p.w.tlsFiles().Apply(&cfg))
 	}
 	c, err := client.New(cfg)
 	must(err)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -38,6 +37,10 @@ func (p *process) command(ctx context.Context, user, input string, args ...strin
 	if p.w.has(withPasswords) {
 		args = append(args, "--user="+user+":"+p.w.passwordOf(user))
 	}
+	if p.usesTLS() {
+		files := p.w.tlsFiles()
+		args = append(args, "--cacert="+files.CA, "--cert="+files.Cert, "--key="+files.Key)
+	}
 	var stdout, stderr bytes.Buffer
 	root := ctl.New("kvorum")
 	root.SetArgs(args)
@@ -60,8 +63,19 @@ func (w *world) operate(user, input, format string, args ...any) (output string,
 	})
 	if err != nil {
 		w.logf("kvorum %s: %v", line, err)
+	} else {
+		w.tally.add(succeeded+commandName(line), 1)
 	}
 	return output, err
+}
+
+// commandName returns the first word of a line, or the first two if the command has subcommands that steps use.
+func commandName(line string) string {
+	words := strings.Fields(line)
+	if words[0] == "release" || words[0] == "member" {
+		return words[0] + " " + words[1]
+	}
+	return words[0]
 }
 
 // insist repeats a command of root until it has succeeded, perhaps in an earlier attempt.
@@ -100,11 +114,9 @@ func (w *world) provision() {
 	w.applySubfolder()
 }
 
-// editFolder keeps changing a key of the folder, so that a stale copy differs.
+// editFolder changes a key of the folder, so that a stale copy differs.
 func (w *world) editFolder() {
-	w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) {
-		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-		defer cancel()
-		_, _ = w.observer.Put(ctx, folderPrefix+"edit", w.newName("edit")) // the checker reads what is stored
-	})
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	_, _ = w.observer.Put(ctx, folderPrefix+"edit", w.newName("edit")) // the checker reads what is stored
 }

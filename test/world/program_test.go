@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -29,8 +28,7 @@ type program struct {
 	*process
 	client *client.Client
 
-	succeeded sync.Map    // the time.Time of the last success, by activity
-	healthy   atomic.Bool // what it tells its registration
+	succeeded sync.Map // the time.Time of the last success, by activity
 }
 
 // activities are what each program must keep succeeding at.
@@ -46,8 +44,15 @@ func (w *world) runProgram(process *process) error {
 
 	var parts sync.WaitGroup
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	for _, part := range []func(context.Context) error{p.keys, p.watch, p.enqueue, p.work, p.lock, p.register, p.follow} {
-		parts.Go(func() { cancel(part(ctx)) })
+	for workload, all := range map[string][]func(context.Context) error{
+		keysWorkload: {p.keys, p.watch}, jobsWorkload: {p.enqueue, p.work}, lockWorkload: {p.lock},
+		registryWorkload: {p.register}, folderWorkload: {p.follow},
+	} {
+		for _, part := range all {
+			if w.runs(workload) {
+				parts.Go(func() { cancel(part(ctx)) })
+			}
+		}
 	}
 	parts.Wait()
 	cancel(nil)
@@ -163,7 +168,7 @@ func (p *program) enqueue(ctx context.Context) error {
 func (p *program) work(ctx context.Context) error {
 	return p.client.Work(ctx, queueName, func(ctx context.Context, j client.Job) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, false)
-		if !pause.For(ctx, 200*time.Millisecond) || !p.awaitStall(ctx) || j.Attempt == 1 && j.ID%10 == 0 {
+		if !p.act(ctx, workerRole, 200*time.Millisecond) || j.Attempt == 1 && j.ID%10 == 0 {
 			return errors.New("the job has failed")
 		}
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
@@ -187,8 +192,7 @@ func (p *program) lock(ctx context.Context) error {
 		holding, cancel := context.WithCancel(l.Context())
 		defer cancel()
 		defer context.AfterFunc(ctx, cancel)()
-		pause.For(holding, between(random, 0, 6*time.Second))
-		p.awaitStall(holding)
+		p.act(holding, holderRole, between(random, 0, 2*time.Second))
 	})
 	return nil
 }
@@ -199,16 +203,12 @@ func (p *program) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.healthy.Store(true)
-	for p.name == programNames[0] && pause.For(ctx, 2*recoveryTime) {
-		var problem error
-		if p.healthy.Load() {
-			problem = errors.New("it is overloaded")
+	for told := true; pause.For(ctx, 500*time.Millisecond); {
+		if healthy := p.isHealthy(); healthy != told {
+			told = healthy
+			r.SetHealth(map[bool]error{false: errors.New("it is overloaded")}[healthy])
 		}
-		p.healthy.Store(problem == nil)
-		r.SetHealth(problem)
 	}
-	<-ctx.Done()
 	return nil
 }
 

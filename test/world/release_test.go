@@ -49,7 +49,7 @@ type service struct {
 // machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
 // as a restarted process would.
 func (s *service) machine() string {
-	if s.original != "" && !s.p.w.isCalmSince(s.started-recentTime) {
+	if w := s.p.w; s.original != "" && (!w.isCalmSince(s.started-recentTime) || w.machines[s.original].isExcused()) {
 		return s.original
 	}
 	return s.p.name
@@ -388,6 +388,9 @@ func (w *world) checkConfiguration() error {
 	}
 	want := settings{Version: stored["version"], Edit: stored["edit"]}
 	for name, p := range w.services() {
+		if w.machines[name].isExcused() {
+			continue
+		}
 		if p == nil || p.service.loaded.Load() == nil {
 			return fmt.Errorf("%s has no configuration", name)
 		}

@@ -32,7 +32,7 @@ var routines = func() map[string][]string {
 var routineNames = slices.Sorted(maps.Keys(routines))
 
 // runRoutine executes a routine as root. If no fault strikes shortly before or during it, each line must have its result.
-// After a fault, it stops at the first line that has not.
+// After a fault, it stops at the first line that has not, and is postponed to the end of the run.
 func runRoutine(w *world, name string, _ time.Duration) {
 	began, compactions := w.now(), w.compactions.Load()
 	dir, err := os.MkdirTemp(w.machines[operatorName].dir, "")
@@ -49,8 +49,10 @@ func runRoutine(w *world, name string, _ time.Duration) {
 		if w.isCalmSince(began-recoveryTime) && w.compactions.Load() == compactions && compactions%2 == 0 {
 			w.broken(progress, fmt.Errorf("the routine %s fails without a fault: %w", name, err))
 		}
+		w.postponed.Store(name, true)
 		return
 	}
+	w.tally.add(succeeded+"routine", 1)
 }
 
 // A routine is one execution of the lines.

@@ -6,12 +6,15 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -29,34 +32,80 @@ var (
 	logFlag     = flag.Bool("log", false, "print the logs of all simulated processes")
 )
 
+// The seeds of the quick and the full tier. They are cheap for the actions that they have. A change of the generator
+// needs new ones, which TestFullTier_HasEveryAction notices.
+var (
+	quickSeeds = []uint64{1981}
+	fullSeeds  = []uint64{144, 466, 601, 619, 756, 1010, 1446, 1557, 2875}
+)
+
+func usesFixedSeeds() bool {
+	return !testenv.InCampaign() && *runsFlag == 0 && *testenv.SeedFlag == 0 && testenv.Duration(0, 0, 0) == 0
+}
+
+// seeds returns a function that yields the next seed to run, until -runs or -duration is exhausted.
+func seeds(t *testing.T) (next func() (uint64, bool)) {
+	fixed, limit := testenv.ByTier(quickSeeds, fullSeeds, nil), testenv.Duration(0, 0, 0)
+	runs, first := uint64(len(fixed)), uint64(0)
+	if !usesFixedSeeds() {
+		fixed, first, runs = nil, testenv.Seed(t), testenv.ByTier[uint64](1, 1, 1000)
+		if limit > 0 {
+			runs = math.MaxUint64
+		}
+		runs = cmp.Or(uint64(*runsFlag), runs)
+	}
+	var started atomic.Uint64
+	began := time.Now()
+	return func() (uint64, bool) {
+		switch i := started.Add(1) - 1; {
+		case i >= runs || limit > 0 && time.Since(began) > limit:
+			return 0, false
+		case fixed != nil:
+			return fixed[i], true
+		default:
+			return first + i, true
+		}
+	}
+}
+
 func TestSeeds(t *testing.T) {
-	first, length := testenv.Seed(t), testenv.Duration(10*time.Second, 3*time.Minute, 10*time.Minute)
-	hasFailed := t.Failed
-	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 2, 1000))) {
-		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
-			t.Parallel()
-			if hasFailed() && flag.Lookup("test.failfast").Value.String() == "true" { // package testing counts this test as started
-				t.Skip("an earlier run has failed")
+	var total tally
+	var workers sync.WaitGroup
+	next, failFast := seeds(t), flag.Lookup("test.failfast").Value.String() == "true"
+	for range atoi(flag.Lookup("test.parallel").Value.String()) {
+		workers.Go(func() {
+			for seed, ok := next(); ok && !(failFast && t.Failed()); seed, ok = next() {
+				t.Run(fmt.Sprint(seed), func(t *testing.T) { total.addPrinted(runSeed(t, seed)) })
 			}
-			s := generate(first+i, length, strings.FieldsFunc(*actionsFlag, func(r rune) bool { return r == ',' }))
-			found := execute(t, s)
-			if found == nil {
-				return
-			}
-			if *reduceFlag {
-				s = reduce(s, len(begunLine.FindAllString(found.output, -1)), func(s schedule) bool {
-					again := execute(t, s)
-					if again == nil || again.kind != found.kind {
-						return false
-					}
-					found = again
-					return true
-				})
-			}
-			t.Errorf("%s\nRepeat it with -seed %d -runs 1 -duration %v -actions=%s, or save this as testdata/NAME.json:\n%v",
-				found.output, first+i, length, *actionsFlag, s)
 		})
 	}
+	workers.Wait()
+	t.Logf("\n%s", total.report())
+	if missing := total.missing(*actionsFlag == ""); len(missing) > 0 && !t.Failed() {
+		t.Errorf("these never took effect: %s", strings.Join(missing, ", "))
+	}
+}
+
+// runSeed returns the output of a run. If that fails, it reports a reduced schedule.
+func runSeed(t *testing.T, seed uint64) string {
+	s := generate(seed, strings.FieldsFunc(*actionsFlag, func(r rune) bool { return r == ',' }))
+	s.Strict = !usesFixedSeeds()
+	output, found := executeWithOutput(t, s)
+	if found == nil {
+		return output
+	}
+	if *reduceFlag {
+		s = reduce(s, len(begunLine.FindAllString(found.output, -1)), func(s schedule) bool {
+			again := execute(t, s)
+			if again == nil || again.kind != found.kind {
+				return false
+			}
+			found = again
+			return true
+		})
+	}
+	t.Errorf("%s\nRepeat it with -seed %d -runs 1 -actions=%s, or save this as testdata/NAME.json:\n%v", found.output, seed, *actionsFlag, s)
+	return output
 }
 
 // TestSaved runs the schedules that have found a fault.
@@ -124,6 +173,7 @@ func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 	// One thread needs the least CPU time, since the simulated processes mostly wake each other.
 	child.Env = append(os.Environ(), directoryVariable+"="+dir, "GOMAXPROCS=1", "GOGC=400")
 	output, err := child.CombinedOutput()
+	output = fmt.Appendf(output, "%s %d %s\n", tallyMark, (child.ProcessState.UserTime() + child.ProcessState.SystemTime()).Milliseconds(), cpuTime)
 	if err == nil {
 		if *logFlag {
 			t.Logf("%s", output)
@@ -180,11 +230,30 @@ func detectStandstill(seconds *atomic.Int64) {
 	os.Exit(1)
 }
 
+func TestFullTier_HasEveryAction(t *testing.T) {
+	var all []schedule
+	for _, seed := range fullSeeds {
+		all = append(all, generate(seed, nil))
+	}
+	names, _ := filepath.Glob("testdata/*.json") // the pattern is valid
+	for _, name := range names {
+		all = append(all, readSchedule(t, name))
+	}
+	for _, a := range actions {
+		hasAction := func(s schedule) bool {
+			return slices.ContainsFunc(s.Steps, func(one step) bool { return one.Action == a.name })
+		}
+		if !a.manual && !slices.ContainsFunc(all, hasAction) {
+			t.Errorf("no schedule of the full tier has the action %s", a.name)
+		}
+	}
+}
+
 func TestGenerate_RepeatsItsSeedAndUsesEveryAction(t *testing.T) {
 	used := map[string]bool{}
-	for seed := range uint64(100) {
-		s := generate(seed, 10*time.Minute, nil)
-		if again := generate(seed, 10*time.Minute, nil); s.String() != again.String() {
+	for seed := range uint64(300) {
+		s := generate(seed, nil)
+		if again := generate(seed, nil); s.String() != again.String() {
 			t.Fatalf("seed %d yields\n%v\nand\n%v", seed, s, again)
 		}
 		for _, one := range s.Steps {

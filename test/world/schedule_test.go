@@ -8,14 +8,37 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/knob"
 )
 
 // A schedule describes a run.
 type schedule struct {
-	Seed   uint64 // for latencies and the choices of programs
-	Length duration
-	Setup  []string // the options that are on
-	Steps  []step   // may overlap
+	Seed    uint64         // for latencies and the choices of programs
+	Pause   duration       `json:",omitempty"` // the least time without a fault after each burst
+	Setup   []string       // the options that are on
+	Without []string       `json:",omitempty"` // the workloads that are off
+	Limits  map[string]int `json:",omitempty"` // those of package knob that are lowered
+	Steps   []step         // by burst; those of one burst may overlap
+
+	// Strict leaves no margin in the times of a single fault and in the resources of clients. The schedules that run before
+	// each merge have one, since a rare order of goroutines must not fail an unrelated change.
+	Strict bool `json:",omitempty"`
+}
+
+// The workloads of the programs.
+const (
+	keysWorkload     = "keys" // and watches
+	jobsWorkload     = "jobs"
+	lockWorkload     = "lock"
+	registryWorkload = "registry"
+	folderWorkload   = "folder" // also of the agents and the fleet
+)
+
+var workloads = []string{keysWorkload, jobsWorkload, lockWorkload, registryWorkload, folderWorkload}
+
+func workloadOf(activity string) string {
+	return cmp.Or(map[string]string{"enqueue": jobsWorkload, "lock": lockWorkload}[activity], keysWorkload)
 }
 
 // The options of a setup.
@@ -24,6 +47,10 @@ const (
 	withAgents    = "agents"    // machines that run sync; their names come first, so rollouts begin there
 	withDistance  = "distance"  // packets take 20 to 40 ms instead of 0.5 to 1 ms
 	withBackups   = "backups"   // the members save backups and changes in a directory
+	withTLS       = "tls"       // members use TLS with certificates of half a minute, as do their direct clients of gRPC
+
+	// withFormerAddress makes long-running clients also list a retired member, at which a foreign cluster may start.
+	withFormerAddress = "former-address"
 
 	// With one of these, a program and an agent connect through a load balancer.
 	withTCPBalancer   = "tcp-balancer"
@@ -35,14 +62,51 @@ const (
 
 func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }
 
-func (s schedule) allows(a action) bool { return a.fits == nil || a.fits(s) }
+func (s schedule) runs(workload string) bool { return !slices.Contains(s.Without, workload) }
+
+func (s schedule) allows(a action) bool {
+	return (a.fits == nil || a.fits(s)) && !slices.ContainsFunc(a.uses, func(workload string) bool { return !s.runs(workload) })
+}
+
+// hasTarget reports whether the machine or role that a target names exists in this setup.
+func (s schedule) hasTarget(target string) bool {
+	switch name := lastWord(target); {
+	case name == holderRole:
+		return hasPrograms(s) && s.runs(lockWorkload)
+	case name == workerRole:
+		return hasPrograms(s) && s.runs(jobsWorkload)
+	case name == canaryRole:
+		return s.runs(folderWorkload)
+	case name == previousRole:
+		return len(s.Steps) > 0
+	case name == balancerName:
+		return s.hasBalancer()
+	case slices.Contains(agentNames, name):
+		return s.has(withFleet) || s.has(withAgents) && s.runs(folderWorkload)
+	}
+	return true
+}
+
+func (s schedule) bursts() (all [][]step) {
+	for i, one := range s.Steps {
+		if i == 0 || one.Burst != s.Steps[i-1].Burst {
+			all = append(all, nil)
+		}
+		all[len(all)-1] = append(all[len(all)-1], one)
+	}
+	return all
+}
 
 // A step is one use of an action.
 type step struct {
-	At     duration
+	At     duration // since the start of its burst
+	Burst  int      `json:",omitempty"`
 	Action string
 	Target string   `json:",omitempty"`
 	For    duration `json:",omitempty"`
+
+	InRollout bool `json:",omitempty"` // it waits until a rollout has reached a machine, and starts one if necessary
+	Held      bool `json:",omitempty"` // the fault also lasts until all other machines have recovered
 }
 
 func (s step) String() string {
@@ -66,74 +130,128 @@ func (s schedule) String() string {
 	return strings.ReplaceAll(string(text), `{"At"`, "\n\t"+`{"At"`)
 }
 
-// generate returns the schedule of a seed. Its steps come in bursts, so that they strike during each other's recovery.
-// Most pauses between bursts exceed recoveryTime, which lets the checkers notice what does not recover. It uses the named
-// actions, or else a random half of those that are not manual.
-func generate(seed uint64, length time.Duration, names []string) schedule {
-	random := rand.New(rand.NewPCG(seed, 0))
-	s := schedule{Seed: seed, Length: duration(length)}
-	for _, option := range []string{withPasswords, withAgents, withDistance, withBackups} {
-		if random.IntN(2) == 0 {
-			s.Setup = append(s.Setup, option)
-		}
+// generate returns the schedule of a seed. Its steps come in bursts, so that they strike during each other's recovery. It
+// uses the named actions with all workloads, or else a random part of both. Idle time costs as much CPU time as any other,
+// so only one run in ten is long: it has pauses, and faults that last for minutes.
+func generate(seed uint64, names []string) schedule {
+	g := generator{random: rand.New(rand.NewPCG(seed, 0)), schedule: schedule{Seed: seed, Strict: true}}
+	g.isLong = g.chance(10)
+	if g.isLong {
+		g.Pause = duration(between(g.random, 0, 2*recoveryTime))
 	}
-	if random.IntN(5) == 0 {
-		s.Setup = append(s.Setup, withFleet)
-	}
-	if balancer := pick(random, []string{"", "", withTCPBalancer, withHTTP2Balancer}); balancer != "" {
-		s.Setup = append(s.Setup, balancer)
-	}
-	var chosen []action
+	g.drawSetup()
+	g.drawLimits()
 	for _, name := range names {
-		chosen = append(chosen, actionNamed(name))
+		g.actions = append(g.actions, actionNamed(name))
 	}
-	for _, a := range actions {
-		if len(names) == 0 && !a.manual && random.IntN(2) == 1 && a.name != breakForGood && (!a.long || length >= 10*time.Minute) {
-			chosen = append(chosen, a)
+	if len(names) == 0 {
+		g.drawWorkloads()
+		g.drawActions()
+	}
+	g.actions = slices.DeleteFunc(g.actions, func(a action) bool { return !g.allows(a) })
+	for burst := range 2 + g.random.IntN(4) {
+		at := between(g.random, time.Second, 2*time.Second)
+		for range pick(g.random, []int{1, 1, 2, 3, 4, 5, 6}) {
+			g.addStep(burst, at)
+			at += between(g.random, 0, pick(g.random, []time.Duration{100 * time.Millisecond, 2 * time.Second, 6 * time.Second}))
 		}
 	}
-	chosen = slices.DeleteFunc(chosen, func(a action) bool { return !s.allows(a) })
-	add := func(a action, at time.Duration) step {
-		one := step{At: duration(at), Action: a.name, For: duration(randomLength(random, length))}
-		if len(a.targets) > 0 {
-			one.Target = pick(random, a.targets)
-		}
-		s.Steps = append(s.Steps, one)
-		return one
-	}
-	for at := between(random, 0, 10*time.Second); at < length && len(chosen) > 0; at += between(random, 10*time.Second, 2*recoveryTime) {
-		end := at
-		for range 1 + random.IntN(6) {
-			a := pick(random, chosen)
-			if a.meetsRollout && random.IntN(2) == 0 {
-				s.Steps = append(s.Steps, step{At: duration(at), Action: "release", Target: goodRelease})
-				at += between(random, time.Second, 3*observeMin) // its three stages take at least that long
-			}
-			end = max(end, at+time.Duration(add(a, at).For))
-			at += between(random, 0, pick(random, []time.Duration{100 * time.Millisecond, 3 * time.Second, 15 * time.Second}))
-		}
-		at = max(at, end)
-	}
-	if random.IntN(2) == 0 && len(names) == 0 {
-		add(actionNamed(breakForGood), between(random, 0, length))
-	}
-	slices.SortStableFunc(s.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
-	return s
+	return g.schedule
 }
 
-// randomLength returns the length of a step: around an election, around a TTL, beyond the minute that several timeouts
-// have, or rarely beyond the two hours of a server's keepalive. Short runs have only short steps.
-func randomLength(random *rand.Rand, run time.Duration) time.Duration {
-	switch n := random.IntN(2000); {
-	case run < time.Minute:
-	case n == 0 && run >= 10*time.Minute:
-		return between(random, 2*time.Hour, 130*time.Minute)
-	case n < 300:
-		return between(random, time.Minute, 160*time.Second)
-	case n < 1200:
-		return between(random, 3*time.Second, 30*time.Second)
+type generator struct {
+	schedule
+	random  *rand.Rand
+	isLong  bool
+	actions []action // those that later steps may have
+}
+
+func (g *generator) chance(percent int) bool { return g.random.IntN(100) < percent }
+
+func (g *generator) drawSetup() {
+	for _, o := range []struct {
+		name    string
+		percent int
+	}{{withPasswords, 50}, {withAgents, 50}, {withDistance, 50}, {withBackups, 50}, {withFleet, 15}, {withTLS, 20}, {withFormerAddress, 20}} {
+		if g.chance(o.percent) {
+			g.Setup = append(g.Setup, o.name)
+		}
 	}
-	return between(random, 10*time.Millisecond, 3*time.Second)
+	if g.chance(50) {
+		g.Setup = append(g.Setup, pick(g.random, []string{withTCPBalancer, withHTTP2Balancer}))
+	}
+}
+
+// drawLimits lowers half of the limits in three runs of four.
+func (g *generator) drawLimits() {
+	if g.chance(25) {
+		return
+	}
+	g.Limits = map[string]int{}
+	for _, limit := range knob.Limits {
+		switch {
+		case g.chance(50):
+		case strings.HasSuffix(limit.Name, "-bytes"):
+			g.Limits[limit.Name] = 1 << g.random.IntN(11)
+		default:
+			g.Limits[limit.Name] = pick(g.random, []int{1, 1, 2, 3})
+		}
+	}
+}
+
+// drawWorkloads leaves at least one workload on.
+func (g *generator) drawWorkloads() {
+	kept := pick(g.random, workloads)
+	for _, workload := range workloads {
+		if workload != kept && hasPrograms(g.schedule) && g.chance(45) {
+			g.Without = append(g.Without, workload)
+		}
+	}
+}
+
+// drawActions takes half of the actions. It prefers those that few runs allow, and the faults of one machine.
+func (g *generator) drawActions() {
+	for _, a := range actions {
+		if a.manual || a.long && !g.isLong {
+			continue
+		}
+		if g.chance(50) {
+			g.actions = append(g.actions, a)
+		}
+		if (a.fits != nil || a.brief || a.name == breakForGood) && g.chance(50) {
+			g.actions = append(g.actions, a)
+		}
+	}
+}
+
+func (g *generator) addStep(burst int, at time.Duration) {
+	if len(g.actions) == 0 {
+		return
+	}
+	a := pick(g.random, g.actions)
+	s := step{At: duration(at), Burst: burst, Action: a.name, For: duration(g.drawLength()), Held: a.inject != nil && g.chance(40)}
+	if len(a.targets) > 0 {
+		s.Target = pick(g.random, slices.DeleteFunc(slices.Clone(a.targets), func(t string) bool { return !g.hasTarget(t) }))
+	}
+	s.InRollout = lastWord(s.Target) == canaryRole || g.runs(folderWorkload) && g.chance(a.rollout)
+	g.Steps = append(g.Steps, s)
+	if a.name == breakForGood && namesMember(s.Target) { // no member is left to spare
+		g.actions = slices.DeleteFunc(g.actions, func(a action) bool { return a.spare || a.name == breakForGood })
+	}
+}
+
+// drawLength returns the length of a step: around an election, or on either side of a TTL. In a long run, it may be beyond
+// the minute that several timeouts have, or rarely beyond the two hours of a server's keepalive.
+func (g *generator) drawLength() time.Duration {
+	switch {
+	case g.isLong && g.random.IntN(200) == 0:
+		return between(g.random, 2*time.Hour, 130*time.Minute)
+	case g.isLong && g.chance(25):
+		return between(g.random, time.Minute, 160*time.Second)
+	case g.chance(50):
+		return between(g.random, 3*time.Second, 2*ttl)
+	}
+	return between(g.random, 10*time.Millisecond, 3*time.Second)
 }
 
 func between(random *rand.Rand, least, most time.Duration) time.Duration {

@@ -25,32 +25,30 @@ const (
 // cutOver moves the deployment to a distant standby, as docs/migration.md describes. The target says whether the promotion
 // is "orderly" or "forced". The members then follow that cluster with empty disks, and an orderly cutover leads back.
 func cutOver(w *world, target string, length time.Duration) {
-	w.withSpareMember(func() {
-		standby, migrator, straggler := w.machines[standbyName], w.machines[migratorName], w.machines[stragglerName]
-		toStandby := map[netip.AddrPort]netip.AddrPort{}
-		for _, name := range memberNames {
-			toStandby[netip.AddrPortFrom(w.machines[name].addr, clientPort)] = netip.AddrPortFrom(standby.addr, clientPort)
-		}
-		migrator.Redirect(toStandby)
-		straggler.Redirect(nil)
-		w.startStandby()
-		w.checkLag()
-		eraseMembers := func() (resume func()) { return w.onMembers((*machine).erase) }
-		var resume func()
-		if target == "forced" {
-			resume = w.promoteByForce(toStandby, length)
-		} else {
-			resume = w.promote(toStandby, length, eraseMembers)
-		}
+	standby, migrator, straggler := w.machines[standbyName], w.machines[migratorName], w.machines[stragglerName]
+	toStandby := map[netip.AddrPort]netip.AddrPort{}
+	for _, name := range memberNames {
+		toStandby[netip.AddrPortFrom(w.machines[name].addr, clientPort)] = netip.AddrPortFrom(standby.addr, clientPort)
+	}
+	migrator.Redirect(toStandby)
+	straggler.Redirect(nil)
+	w.startStandby()
+	w.checkLag()
+	eraseMembers := func() (resume func()) { return w.onMembers((*machine).erase) }
+	var resume func()
+	if target == "forced" {
+		resume = w.promoteByForce(toStandby, length)
+	} else {
+		resume = w.promote(toStandby, length, eraseMembers)
+	}
 
-		w.membersFollow.Store(true)
-		defer w.membersFollow.Store(false)
-		resume()
-		migrator.Redirect(nil)
-		straggler.Redirect(toStandby)
-		w.await(progress, stepTimeMax, w.checkMembers)
-		w.promote(nil, length, standby.erase) // it stays down
-	})
+	w.membersFollow.Store(true)
+	defer w.membersFollow.Store(false)
+	resume()
+	migrator.Redirect(nil)
+	straggler.Redirect(toStandby)
+	w.await(progress, stepTimeMax, w.checkMembers)
+	w.promote(nil, length, standby.erase) // it stays down
 }
 
 // followFlags returns the flags with which a server follows the other cluster, if it does.
@@ -58,7 +56,7 @@ func (w *world) followFlags(p *process) []string {
 	source := w.machines[standbyName].url(clientPort)
 	if p.name == standbyName {
 		source = strings.Join(w.memberURLs(clientPort), ",")
-	} else if !w.membersFollow.Load() {
+	} else if p.name == foreignName || !w.membersFollow.Load() {
 		return nil
 	}
 	return []string{"--follow=" + source, "--follow-user=" + rootUser + ":" + w.passwordOf(rootUser)}
@@ -131,7 +129,7 @@ func (w *world) checkLag() {
 
 // hadOnlyCutover reports whether no fault besides the running cutover has been in progress for a time.
 func (w *world) hadOnlyCutover(d time.Duration) bool {
-	return w.disturbances.Load() == 1 && time.Duration(w.calmSince.Load()) <= max(w.now()-d, 0)
+	return w.inProgress.Load() == 1 && time.Duration(w.calmSince.Load()) <= max(w.now()-d, 0)
 }
 
 // promote makes an orderly cutover. Only new connections are redirected, after a delay, and the source keeps running until
@@ -209,7 +207,7 @@ func (w *world) redirectClients(to map[netip.AddrPort]netip.AddrPort) {
 func (w *world) awaitClients() {
 	began := w.now()
 	time.Sleep(recentTime) // successes at the source must not count
-	for _, r := range []recovery{{progress, w.checkPrograms}, {freshConfiguration, w.checkConfiguration}, {freshDiscovery, w.checkDiscovery}} {
+	for _, r := range w.clientRecoveries() {
 		w.await(r.guarantee, recoveryTime, func() error {
 			if err := r.check(); w.hadOnlyCutover(w.now() - began) {
 				return err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/test/internal/memnet"
 )
@@ -44,17 +45,18 @@ type world struct {
 	end      context.CancelFunc
 	quiet    chan struct{} // capacity 1; held during synctest.Wait, which allows only one caller
 
-	running  sync.WaitGroup // all goroutines of the world
-	observer *client.Client // logged in as root; set before the first step
-	baseline usage          // set before the first step
+	running        sync.WaitGroup // all goroutines of the world
+	burst          sync.WaitGroup // the steps of the current burst, and what they have started
+	observer       *client.Client // logged in as root; set before the first step
+	baseline       usage          // of the clients; set before the first step
+	serverBaseline usage          // set before the clients start
 
-	// Faults that the guarantees of recovery must wait for.
-	disturbances atomic.Int64 // in progress
-	disturbed    atomic.Int64 // ever begun
-	calmSince    atomic.Int64 // the time.Duration at which the last one ended; 0: none has
+	disturbances
 
-	// reduced is set while a member is broken or has not yet replaced its data. No step may then destroy more.
+	// reduced is set while a member is broken for good or has not yet replaced its data. No step may then destroy more.
 	reduced atomic.Bool
+
+	previous atomic.Pointer[machine] // the latest target of a step
 
 	// era increases when a backup begins, and again when it replaces the cluster. Odd eras are thus rolled back.
 	era atomic.Int64
@@ -66,8 +68,15 @@ type world struct {
 	emptied     atomic.Bool  // all disks were lost, after which an edit may precede the first release
 	compactions atomic.Int64 // increases when an operator's compaction begins, and when it ends
 	busyUntil   atomic.Int64 // see load
+	striking    atomic.Bool  // the steps of a burst are in progress
+	resting     atomic.Bool  // the load is stopped
+	overloaded  atomic.Bool  // the first program reports that it is not healthy
+	lostClient  atomic.Bool  // a machine other than a member is broken for good
 	password    atomic.Int64 // the number of the team's current password
 	unique      atomic.Int64
+
+	tally     tally
+	postponed sync.Map // the names of routines that have failed after a fault
 
 	history  history
 	jobs     jobs
@@ -89,23 +98,33 @@ func newWorld(s schedule, dir string) *world {
 	w.addMachines(fleetNames...)
 	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
 	w.addMachines(standbyName, migratorName, stragglerName)
+	w.addMachines(foreignName, readerName, directProbeName, proxyProbeName)
+	for _, limit := range knob.Limits {
+		limit.Lower(s.Limits[limit.Name])
+	}
 	slog.SetDefault(w.logger("client"))
 	return w
 }
 
-// run deploys the product, executes the steps, and checks the guarantees.
+// run deploys the product, and executes the bursts. Each begins when the checks of the last one have passed.
 func (w *world) run() {
 	w.deploy()
-	w.running.Go(w.monitor)
-	var steps sync.WaitGroup
-	for _, s := range w.Steps {
-		steps.Go(func() { w.execute(s) })
+	stopMonitor := w.monitor()
+	for _, steps := range w.bursts() {
+		w.striking.Store(true)
+		for _, s := range steps {
+			w.burst.Go(func() { w.execute(s, len(steps) == 1) })
+		}
+		w.burst.Wait()
+		w.striking.Store(false)
+		w.logf("the burst has ended")
+		w.checkBurst()
+		w.awaitCalm(time.Duration(w.Pause))
 	}
-	time.Sleep(time.Duration(w.Length))
-	steps.Wait()
-
-	w.logf("all steps have ended")
 	w.checkEnd()
+	stopMonitor()
+	w.checkAtRest()
+	w.printTally()
 	w.end()
 	w.running.Wait()
 	w.observer.Close()
@@ -114,6 +133,9 @@ func (w *world) run() {
 
 // deploy starts all machines, and waits until they work.
 func (w *world) deploy() {
+	if w.has(withTLS) {
+		w.startCA()
+	}
 	for _, name := range memberNames {
 		w.machines[name].supervise(w.runMember)
 	}
@@ -124,58 +146,70 @@ func (w *world) deploy() {
 	w.await(progress, recoveryTime, w.checkMembers)
 	w.provision()
 	w.observer = w.machines[observerName].start().connect(rootUser)
-	w.running.Go(w.editFolder)
+	w.editFolder() // which opens the connections of the observer
+	w.serverBaseline = w.sample(w.measureServers)
+	w.running.Go(func() { w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) { w.editFolder() }) })
 	for _, name := range w.programNames() {
 		w.machines[name].supervise(w.runProgram)
 	}
 	if w.has(withFleet) {
 		w.deployFleet()
-	} else if w.has(withAgents) {
+	} else if w.has(withAgents) && w.runs(folderWorkload) {
 		for _, name := range agentNames {
 			w.machines[name].supervise(w.runAgent)
 		}
 	}
 	w.awaitRecovery()
-	w.await(boundedGrowth, recoveryTime, func() (err error) {
-		w.baseline, err = w.measure()
-		return err
-	})
+	w.measureBaseline()
 }
 
-func (w *world) execute(s step) {
-	for _, edge := range []duration{s.At, s.At + s.For} {
-		time.AfterFunc(time.Duration(edge)-busyTime/2, func() { w.busyUntil.Store(int64(w.now() + busyTime)) })
-	}
-	time.Sleep(time.Duration(s.At))
-	a := actionNamed(s.Action)
-	w.logf("begin: %v", s)
-	defer w.logf("end:   %v", s)
+// execute brings about the state that a step needs, resolves its target, and runs its action. isAlone says that the burst
+// has no other step.
+func (w *world) execute(s step, isAlone bool) {
+	a, length := actionNamed(s.Action), time.Duration(s.For)
 	if !w.allows(a) { // a reduction has removed its option
+		w.logf("begin: nothing")
 		return
 	}
-	if !a.harmless {
-		defer w.disturb()()
+	if isAlone {
+		w.awaitCalm(a.calm)
 	}
-	a.do(w, s.Target, time.Duration(s.For))
-}
-
-// disturb suspends the guarantees of recovery until end is called.
-func (w *world) disturb() (end func()) {
-	w.disturbed.Add(1)
-	w.disturbances.Add(1)
-	return func() {
-		w.calmSince.Store(int64(w.now()))
-		w.disturbances.Add(-1)
+	time.AfterFunc(time.Duration(s.At)-busyTime/2, w.beBusy)
+	time.Sleep(time.Duration(s.At))
+	w.logf("begin: %v", s)
+	w.tally.add(scheduled+a.name, 1)
+	if a.needsSpare(s.Target) {
+		if !w.takeSpareMember() {
+			w.logf("skipped: the cluster has no member to spare")
+			return
+		}
+		defer w.returnSpareMember()
+	}
+	if s.InRollout && !w.joinRollout() {
+		w.logf("skipped: no rollout has reached a machine")
+		return
+	}
+	if isAlone && a.brief {
+		defer w.startProbes(s.Target)()
+	}
+	target, err := w.resolve(s.Target)
+	if err != nil {
+		w.logf("skipped: %v", err)
+		return
+	}
+	s.Target = target
+	w.logf("now:   %v", s)
+	defer w.logf("end:   %v", s)
+	w.beBusy()
+	defer w.beBusy()
+	defer time.AfterFunc(length-busyTime/2, w.beBusy).Stop()
+	if a.perform(w, s, isAlone) {
+		w.tally.add(effective+a.name, 1)
 	}
 }
 
 // outlasts reports whether what has been written since the start of a call in an era is safe from all restores.
 func (w *world) outlasts(era int64) bool { return era%2 == 0 && w.era.Load() == era }
-
-// isCalmSince reports whether no fault has been in progress since a time.
-func (w *world) isCalmSince(t time.Duration) bool {
-	return w.disturbances.Load() == 0 && time.Duration(w.calmSince.Load()) <= max(t, 0)
-}
 
 // programNames returns the machines that run a program which uses all of package client.
 func (w *world) programNames() []string {
@@ -187,7 +221,7 @@ func (w *world) programNames() []string {
 
 // await waits until check passes. If that takes longer than limit, the guarantee is broken.
 func (w *world) await(g guarantee, limit time.Duration, check func() error) {
-	for began := time.Now(); ; time.Sleep(min(limit/60, 15*time.Second)) {
+	for began := time.Now(); ; time.Sleep(min(limit/60, time.Second+time.Since(began)/4, 15*time.Second)) {
 		err := check()
 		if err == nil {
 			return
@@ -236,16 +270,22 @@ func (w *world) logger(name string) *slog.Logger {
 // newName returns a text that no other call returns.
 func (w *world) newName(prefix string) string { return fmt.Sprint(prefix, w.unique.Add(1)) }
 
-// repeat calls do at random intervals around a mean, until ctx ends.
+func (w *world) newRandom() *rand.Rand { return rand.New(rand.NewPCG(w.Seed, uint64(w.unique.Add(1)))) }
+
+// repeat calls do at random intervals around a mean, until ctx ends. It makes no call while the load is stopped.
 func (w *world) repeat(ctx context.Context, mean time.Duration, do func(*rand.Rand)) {
-	random := rand.New(rand.NewPCG(w.Seed, uint64(w.unique.Add(1))))
+	random := w.newRandom()
 	for pause.For(ctx, between(random, 0, 2*mean)) {
-		do(random)
+		if !w.resting.Load() {
+			do(random)
+		}
 	}
 }
 
 // busyTime is how long the programs are busy around the begin and the end of each step.
 const busyTime = 4 * time.Second
+
+func (w *world) beBusy() { w.busyUntil.Store(int64(w.now() + busyTime)) }
 
 // load is repeat at an eighth of the rate, except while the programs are busy. Requests take most of the CPU time, and
 // those that meet a change find the faults.

@@ -26,10 +26,11 @@ type segment struct {
 // A conn is one end of a connection.
 type conn struct {
 	// Immutable once connected.
-	n     *Network
-	owner *Process
-	addr  netip.AddrPort
-	peer  *conn
+	n      *Network
+	owner  *Process
+	addr   netip.AddrPort
+	peer   *conn
+	dialed bool // by this end
 
 	readable sync.Cond
 	alarm    *time.Timer // wakes Read when it has to look again
@@ -126,6 +127,9 @@ func (c *conn) Write(p []byte) (int, error) {
 	defer c.n.mu.Unlock()
 	if c.err != nil {
 		return 0, c.failure("write", c.err)
+	}
+	if c.dialed {
+		c.owner.host.sent++
 	}
 	if len(p) > 0 {
 		c.send(bytes.Clone(p))

@@ -71,6 +71,7 @@ type Host struct {
 	addr        netip.Addr
 	cut, frozen int
 	lastPort    uint16
+	sent        int
 	distance    time.Duration
 	redirects   map[netip.AddrPort]netip.AddrPort
 }
@@ -102,6 +103,11 @@ func (h *Host) Separate(other *Host) (end func()) {
 // processes receive all of that afterwards.
 func (h *Host) Freeze() (end func()) { return h.n.inject(func(delta int) { h.frozen += delta }) }
 
+// Slow adds a further delay to each packet from or to the host.
+func (h *Host) Slow(by time.Duration) (end func()) {
+	return h.n.inject(func(delta int) { h.distance += time.Duration(delta) * by })
+}
+
 // Hang drops all further packets of the host's connections, as a firewall does that has lost its state. New connections
 // work.
 func (h *Host) Hang() {
@@ -112,10 +118,49 @@ func (h *Host) Hang() {
 	})
 }
 
+// TimeOutLost ends the connections whose packets are dropped, as the kernel would within a quarter of an hour.
+func (n *Network) TimeOutLost() {
+	n.update(func() {
+		for c := range n.conns {
+			if !c.lost.IsZero() {
+				c.close(syscall.ETIMEDOUT)
+			}
+		}
+	})
+}
+
+// Sent returns how often the host has acted as a client: the number of its dials, and of its writes to the connections
+// that it has dialed.
+func (h *Host) Sent() int {
+	h.n.mu.Lock()
+	defer h.n.mu.Unlock()
+	return h.sent
+}
+
 // Process owns listeners and connections.
 type Process struct {
 	host   *Host
 	killed bool
+}
+
+// Connections returns the numbers of open connections that the process has dialed, and of those, dialed or accepted,
+// that the other end has closed.
+func (p *Process) Connections() (dialed, abandoned int) {
+	n := p.host.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if c.owner != p {
+			continue
+		}
+		if c.dialed {
+			dialed++
+		}
+		if c.peer.err != nil {
+			abandoned++
+		}
+	}
+	return dialed, abandoned
 }
 
 // Start adds a process.
@@ -162,6 +207,9 @@ func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error)
 	})()
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if !p.killed {
+		from.sent++
+	}
 	if other, ok := from.redirects[to]; ok {
 		to = other
 	}
@@ -175,7 +223,7 @@ func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error)
 		case len(l.backlog) < backlogMax:
 			from.lastPort++
 			near, far := newConn(p, netip.AddrPortFrom(from.addr, 1<<15|from.lastPort)), newConn(l.owner, to)
-			near.peer, far.peer = far, near
+			near.peer, far.peer, near.dialed = far, near, true
 			l.backlog = append(l.backlog, far)
 			n.changed.Broadcast()
 			return near, nil

@@ -1,0 +1,319 @@
+package world
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/format/queuelease"
+)
+
+// usage holds the amounts of the resources that could leak, by name.
+type usage map[string]int
+
+// rest stops the load, and waits until its jobs are done. The programs keep running.
+func (w *world) rest() {
+	w.resting.Store(true)
+	w.overloaded.Store(false)
+	w.await(noLostJob, cleanupTime, w.jobs.doneCheck())
+}
+
+// sample measures until it succeeds.
+func (w *world) sample(measure func() (usage, error)) (u usage) {
+	w.await(boundedGrowth, recoveryTime, func() (err error) {
+		u, err = measure()
+		return err
+	})
+	return u
+}
+
+// measureBaseline records the usage before the first step. It takes the least of two samples, since one may include a
+// heartbeat in progress.
+func (w *world) measureBaseline() {
+	w.rest()
+	defer w.resting.Store(false)
+	time.Sleep(time.Second)
+	first := w.sample(w.measureClients)
+	time.Sleep(700 * time.Millisecond)
+	second := w.sample(w.measureClients)
+	for name, n := range first {
+		first[name] = min(n, second[name])
+	}
+	w.baseline = first
+}
+
+// checkLeaks compares the usage with that before the first step, once the load has stopped. It then stops the clients, and
+// compares the servers with their state before the clients started.
+func (w *world) checkLeaks() {
+	for _, m := range w.machines {
+		if m.lost.Load() && !m.isMember() {
+			defer m.CutOff()() // the kernel of a frozen machine would keep its connections alive
+		}
+	}
+	w.network.TimeOutLost()
+	var traffic sync.WaitGroup
+	traffic.Go(w.checkIdleTraffic)
+	w.awaitUsage(w.baseline, w.measureClients)
+	traffic.Wait()
+	for name := range w.services() {
+		w.machines[name].stop((*process).terminate)
+	}
+	time.Sleep(time.Second)
+	w.awaitUsage(w.serverBaseline, w.measureServers)
+}
+
+// allowances has the resources that may exceed their baseline, and by how much. Servers start some of their parts, and
+// the connections and watchers of those, at the first request that needs them.
+var allowances = usage{
+	"watchers of running clients": 30, "watchers": 30, "counted connections": 30,
+	"connections of the members": 9, "goroutines of the members": 200, "connections of proxy": 9, "goroutines of proxy": 80,
+}
+
+// allowance returns 0 for a resource that is compared exactly.
+func (w *world) allowance(resource string) int {
+	if n, ok := allowances[resource]; ok {
+		return n
+	}
+	switch kind, _, _ := strings.Cut(resource, " of "); {
+	case kind == "health monitors": // one for each endpoint with a pending call
+		return len(memberNames)
+	case kind == "connections" && !w.Strict:
+		return 2
+	case kind == "goroutines" && !w.Strict && !strings.Contains(resource, detailMark):
+		return 12
+	}
+	return 0
+}
+
+// awaitUsage waits until each resource has once returned to its baseline.
+func (w *world) awaitUsage(baseline usage, measure func() (usage, error)) {
+	returned := map[string]bool{}
+	w.await(boundedGrowth, cleanupTime, func() error {
+		now, err := measure()
+		if err != nil {
+			return err
+		}
+		var excess []string
+		for _, name := range slices.Sorted(maps.Keys(now)) {
+			if now[name] <= baseline[name]+w.allowance(name) {
+				returned[name] = true
+			} else if total, _, _ := strings.Cut(name, detailMark); !returned[total] {
+				excess = append(excess, fmt.Sprintf("%s: %d, but %d at the start", name, now[name], baseline[name]))
+			}
+		}
+		if len(excess) > 0 {
+			return errors.New(strings.Join(excess, "\n\t"))
+		}
+		return nil
+	})
+}
+
+// detailMark separates the name of a resource from that of a part of it, which only explains a failure.
+const detailMark = " in "
+
+// measureClients returns what the running clients use, in their processes and at the servers.
+func (w *world) measureClients() (usage, error) {
+	u := usage{}
+	u.addProcesses(w, slices.Collect(maps.Keys(w.services())))
+	return u, cmp.Or(u.addStored(w), u.addMetrics(w, "watchers of running clients", watcherMetrics))
+}
+
+// measureServers returns what the members and the proxy use.
+func (w *world) measureServers() (usage, error) {
+	u := usage{}
+	u.addProcesses(w, append([]string{proxyName}, memberNames...))
+	return u, cmp.Or(u.addMetrics(w, "watchers", watcherMetrics), u.addMetrics(w, "counted connections", connectionMetric))
+}
+
+var (
+	watcherMetrics   = regexp.MustCompile(`(?m)^(?:etcd_debugging_mvcc_watcher_total|kvorum_proxy_watchers) (\d+)$`)
+	connectionMetric = regexp.MustCompile(`(?m)^kvorum_connections (\d+)$`)
+)
+
+// addMetrics adds up some metrics of all servers.
+func (u usage) addMetrics(w *world, resource string, metrics *regexp.Regexp) error {
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	observer := w.machines[observerName].start()
+	defer observer.kill()
+	for _, name := range append([]string{proxyName}, memberNames...) {
+		if m := w.machines[name]; !m.lost.Load() {
+			response, err := observer.newHTTPClient(m, "").call(ctx, "GET /metrics", "")
+			if err != nil {
+				return err
+			}
+			for _, match := range metrics.FindAllStringSubmatch(response.body, -1) {
+				u[resource] += int(atoi(match[1]))
+			}
+		}
+	}
+	return nil
+}
+
+// addStored counts leases, and the keys of recipes.
+func (u usage) addStored(w *world) error {
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	const queuesPrefix = "/kvorum/queues/"
+	leases, err := w.observer.Leases(ctx)
+	if err != nil {
+		return err
+	}
+	var idLeases, idKeys int
+	u["leases"] = 0
+	for _, l := range leases.Leases {
+		if queuelease.ClassOf(int64(l.ID)) == queuelease.Producer {
+			idLeases++
+			continue
+		}
+		lease, err := w.observer.TimeToLive(ctx, l.ID, clientv3.WithAttachedKeys())
+		if err != nil {
+			return err
+		}
+		if len(lease.Keys) == 0 || isShops(string(lease.Keys[0])) {
+			u["leases"]++
+			u[fmt.Sprintf("leases%s%q with a TTL of %d", detailMark, lease.Keys, lease.GrantedTTL)]++
+		}
+	}
+	for _, prefix := range []string{queuesPrefix, "/kvorum/services/", "/kvorum/reports/", lockName} {
+		list, err := w.observer.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+		if err != nil {
+			return err
+		}
+		u["keys below "+prefix] = 0
+		for _, pair := range list.Kvs {
+			switch key := string(pair.Key); {
+			case prefix == queuesPrefix && strings.Contains(key, "/ids/"):
+				idKeys++
+				if pair.Lease == 0 && !strings.HasSuffix(key, "/ids/") {
+					u["idempotency keys that never expire"]++
+				}
+			case isShops(key):
+				u["keys below "+prefix]++
+			}
+		}
+	}
+
+	// Idempotency keys outlast their jobs by design. The allowance is for the enqueues whose outcome is unknown.
+	// Faults can prolong their leases by minutes, for which only the runs with pauses wait.
+	if allowed := w.jobs.remembered() + 20; w.Pause > 0 {
+		u["surplus idempotency keys"], u["surplus leases of producers"] = max(0, idKeys-allowed), max(0, idLeases-allowed)
+	}
+	return nil
+}
+
+// isShops is false for the keys that routines and the careless team leave behind.
+func isShops(key string) bool { return strings.Contains(key, shopUser) }
+
+// processLabel is the key of the profiler's label that goroutines inherit from their process.
+const processLabel = "process"
+
+var (
+	profileRecord = regexp.MustCompile(`(?m)^(\d+) @.*\n# labels: \{"` + processLabel + `":"(.*)"\}\n((?:#.*\n)+)`)
+	profileFrame  = regexp.MustCompile(`#\t0x\w+\t(\S+)\+0x`)
+)
+
+// addProcesses counts the goroutines and connections of some machines. It omits the pools that are kept after any burst of
+// requests, and have their own bounds: a server's idle workers, and the connections of net/http's clients.
+func (u usage) addProcesses(w *world, names []string) {
+	owners := map[string]string{} // by label
+	for _, name := range names {
+		m := w.machines[name]
+		if p := m.live(); p != nil && !m.isExcused() {
+			if m.isMember() {
+				name = "the members" // together, because the leadership moves
+			}
+			owners[p.label] = name
+			dialed, abandoned := p.sockets.Connections()
+			u["connections of "+name] += dialed
+			u["abandoned connections of "+name] += abandoned
+		}
+	}
+	var profile strings.Builder
+	must(pprof.Lookup("goroutine").WriteTo(&profile, 1))
+	records := profileRecord.FindAllStringSubmatch(profile.String(), -1)
+	if len(records) == 0 {
+		panic("the format of the goroutine profile has changed")
+	}
+	for _, record := range records {
+		count, owner, frames := int(atoi(record[1])), owners[record[2]], profileFrame.FindAllStringSubmatch(record[3], -1)
+		switch inner, outer := frames[0][1], frames[len(frames)-1][1]; {
+		case owner == "", strings.HasSuffix(inner, "/rpc.(*workers).work"), outer == "net/http.(*persistConn).writeLoop":
+		case outer == "net/http.(*persistConn).readLoop" && inner != outer: // otherwise it waits for a body to be closed
+			u["connections of "+owner] -= count
+		case strings.Contains(record[3], "/failover.(*Pool).monitor+"):
+			u["health monitors of "+owner] += count
+		default:
+			u["goroutines of "+owner] += count
+			u["goroutines of "+owner+detailMark+inner+" from "+outer] += count
+		}
+	}
+}
+
+// The packets that a client may send in a second, on average over trafficWindow. A packet is a dial or a write, so each
+// request that is not sent together with another one counts, as does each ping and each update of a flow-control window.
+const (
+	idlePacketsMax    = 20
+	failingPacketsMax = 120
+	proxyFactor       = 5 // the proxy also sends the requests of its clients
+
+	trafficWindow = 5 * time.Second
+)
+
+// clients returns the supervised machines that connect to the cluster.
+func (w *world) clients() []*machine {
+	all := []*machine{w.machines[proxyName]}
+	for name := range w.services() {
+		all = append(all, w.machines[name])
+	}
+	return all
+}
+
+// countTraffic waits for trafficWindow, and checks the clients for which applies was true throughout.
+func (w *world) countTraffic(ctx context.Context, state string, limit int, applies func(*machine) bool) {
+	before := map[*machine]int{}
+	for _, m := range w.clients() {
+		before[m] = m.Sent()
+	}
+	for range trafficWindow / time.Second {
+		maps.DeleteFunc(before, func(m *machine, _ int) bool { return !applies(m) })
+		if !pause.For(ctx, time.Second) || len(before) == 0 {
+			return
+		}
+	}
+	for m, sent := range before {
+		rate := float64(m.Sent()-sent) / trafficWindow.Seconds()
+		m.w.logf("RATE %s %s %.1f", state, m.name, rate)
+		if rate > float64(limit) && (m.name != proxyName || rate > float64(proxyFactor*limit)) {
+			w.broken(boundedGrowth, fmt.Errorf("%s sends %.0f packets a second while it is %s", m.name, rate, state))
+		}
+		w.tally.add(checked+"traffic of "+state+" clients", 1)
+	}
+}
+
+func (w *world) checkIdleTraffic() {
+	w.countTraffic(w.ctx, "idle", idlePacketsMax, func(m *machine) bool { return !m.isExcused() })
+}
+
+// monitorTraffic checks the clients whose requests cannot succeed, until ctx ends.
+func (w *world) monitorTraffic(ctx context.Context) {
+	isDown := func(m *machine) bool { return m.isMute() || m.down.Load() > 0 }
+	for ctx.Err() == nil {
+		w.countTraffic(ctx, "failing", failingPacketsMax, func(m *machine) bool {
+			hasLoad := m.name == proxyName || slices.Contains(w.programNames(), m.name)
+			// In other outages, such as that of a quota, many requests of the load succeed.
+			return m.down.Load() == 0 && (m.isMute() || w.countMembers(isDown) > 1 || !hasLoad && w.isOut())
+		})
+	}
+}
