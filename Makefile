@@ -206,7 +206,7 @@ hostile: ## attacks on real servers, including long ones, with strict limits
 sim: ## simulated clusters with injected faults, one per seed: make sim SEED=1 RUNS=2000
 	$(GO) test ./test/sim -count=1 -timeout 0 -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
-world: ## the whole product on virtual time, for ten simulated minutes per seed: make world SEED=1 RUNS=100
+world: ## the whole product on virtual time, under bursts of faults: make world SEED=1 RUNS=100
 	$(CAMPAIGN) ./test/world -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 mutants: ## deliberate bugs, which the general tests must find: make mutants MUTANTS=lease
