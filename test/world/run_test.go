@@ -218,8 +218,11 @@ func TestChild(t *testing.T) {
 // detectStandstill ends the process if virtual time has not advanced for a real minute, and prints the goroutines that
 // prevent it. Usually one of them waits for a sync.Mutex whose holder waits for the network: use package longlock there.
 func detectStandstill(seconds *atomic.Int64) {
-	for last := int64(-1); last != seconds.Load(); time.Sleep(time.Minute) {
-		last = seconds.Load()
+	for last, still := int64(-1), 0; still < 60; still++ { // one long sleep would also count the time of a suspension
+		time.Sleep(time.Second)
+		if now := seconds.Load(); now != last {
+			last, still = now, 0
+		}
 	}
 	stacks := make([]byte, 16<<20)
 	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
