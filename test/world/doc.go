@@ -50,7 +50,8 @@
 // At the end, the load stops. Leases, the keys of recipes, and the goroutines and connections of each running client must
 // then return exactly to their numbers before the first step, and no process may keep a connection that its peer has
 // closed. The clients then stop too. Servers start some parts on demand, so their watchers and goroutines get a fixed
-// allowance. The network counts the packets of each client, which are limited while it is idle and while it fails.
+// allowance. Schedules that are not Strict, such as those of CI, also leave clients a small margin. The network counts
+// the packets of each client, which are limited while it is idle and while it fails.
 //
 // # What virtual time cannot show
 //

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"runtime/pprof"
 	"slices"
 	"strings"
@@ -126,39 +125,47 @@ const detailMark = " in "
 func (w *world) measureClients() (usage, error) {
 	u := usage{}
 	u.addProcesses(w, slices.Collect(maps.Keys(w.services())))
-	return u, cmp.Or(u.addStored(w), u.addMetrics(w, "watchers of running clients", watcherMetrics))
+	const watchers = "watchers of running clients"
+	return u, cmp.Or(u.addStored(w), u.addMetrics(w, map[string]string{memberWatchers: watchers, proxyWatchers: watchers}))
 }
 
 // measureServers returns what the members and the proxy use.
 func (w *world) measureServers() (usage, error) {
 	u := usage{}
 	u.addProcesses(w, append([]string{proxyName}, memberNames...))
-	return u, cmp.Or(u.addMetrics(w, "watchers", watcherMetrics), u.addMetrics(w, "counted connections", connectionMetric))
+	return u, u.addMetrics(w, map[string]string{
+		memberWatchers: "watchers", proxyWatchers: "watchers", "kvorum_connections": "counted connections",
+	})
 }
 
-var (
-	watcherMetrics   = regexp.MustCompile(`(?m)^(?:etcd_debugging_mvcc_watcher_total|kvorum_proxy_watchers) (\d+)$`)
-	connectionMetric = regexp.MustCompile(`(?m)^kvorum_connections (\d+)$`)
-)
+const memberWatchers, proxyWatchers = "etcd_debugging_mvcc_watcher_total", "kvorum_proxy_watchers"
 
-// addMetrics adds up some metrics of all servers.
-func (u usage) addMetrics(w *world, resource string, metrics *regexp.Regexp) error {
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-	defer cancel()
-	observer := w.machines[observerName].start()
-	defer observer.kill()
+// addMetrics adds up some metrics of all servers. resources has the name of the resource for each.
+func (u usage) addMetrics(w *world, resources map[string]string) error {
 	for _, name := range append([]string{proxyName}, memberNames...) {
 		if m := w.machines[name]; !m.lost.Load() {
-			response, err := observer.newHTTPClient(m, "").call(ctx, "GET /metrics", "")
+			text, err := m.metrics(requestTimeout)
 			if err != nil {
 				return err
 			}
-			for _, match := range metrics.FindAllStringSubmatch(response.body, -1) {
-				u[resource] += int(atoi(match[1]))
+			for line := range strings.SplitSeq(text, "\n") {
+				if metric, value, _ := strings.Cut(line, " "); resources[metric] != "" {
+					u[resources[metric]] += int(atoi(value))
+				}
 			}
 		}
 	}
 	return nil
+}
+
+// metrics returns the metrics of a server.
+func (m *machine) metrics(timeout time.Duration) (string, error) {
+	observer := m.w.machines[observerName].start()
+	defer observer.kill()
+	ctx, cancel := context.WithTimeout(observer.ctx, timeout)
+	defer cancel()
+	response, err := observer.newHTTPClient(m, "").call(ctx, "GET /metrics", "", "Accept-Encoding", "identity")
+	return response.body, err
 }
 
 // addStored counts leases, and the keys of recipes.
@@ -219,10 +226,35 @@ func isShops(key string) bool { return strings.Contains(key, shopUser) }
 // processLabel is the key of the profiler's label that goroutines inherit from their process.
 const processLabel = "process"
 
-var (
-	profileRecord = regexp.MustCompile(`(?m)^(\d+) @.*\n# labels: \{"` + processLabel + `":"(.*)"\}\n((?:#.*\n)+)`)
-	profileFrame  = regexp.MustCompile(`#\t0x\w+\t(\S+)\+0x`)
-)
+// A stack is shared by some goroutines of a process.
+type stack struct {
+	count     int
+	label     string
+	functions []string // the innermost first
+}
+
+// readStacks parses the goroutine profile, since no other interface of the runtime shows labels.
+func readStacks() (stacks []stack) {
+	var profile strings.Builder
+	must(pprof.Lookup("goroutine").WriteTo(&profile, 1))
+	var count int
+	var current *stack // nil if the record has no label
+	for line := range strings.SplitSeq(profile.String(), "\n") {
+		if number, _, ok := strings.Cut(line, " @ "); ok {
+			count, current = int(atoi(number)), nil
+		} else if label, ok := strings.CutPrefix(line, `# labels: {"`+processLabel+`":"`); ok {
+			stacks = append(stacks, stack{count: count, label: strings.TrimSuffix(label, `"}`)})
+			current = &stacks[len(stacks)-1]
+		} else if fields := strings.Fields(line); current != nil && len(fields) > 2 {
+			function, _, _ := strings.Cut(fields[2], "+0x")
+			current.functions = append(current.functions, strings.TrimPrefix(function, "github.com/kvorum/kvorum/"))
+		}
+	}
+	if len(stacks) == 0 {
+		panic("the format of the goroutine profile has changed")
+	}
+	return slices.DeleteFunc(stacks, func(s stack) bool { return len(s.functions) == 0 })
+}
 
 // addProcesses counts the goroutines and connections of some machines. It omits the pools that are kept after any burst of
 // requests, and have their own bounds: a server's idle workers, and the connections of net/http's clients.
@@ -240,19 +272,13 @@ func (u usage) addProcesses(w *world, names []string) {
 			u["abandoned connections of "+name] += abandoned
 		}
 	}
-	var profile strings.Builder
-	must(pprof.Lookup("goroutine").WriteTo(&profile, 1))
-	records := profileRecord.FindAllStringSubmatch(profile.String(), -1)
-	if len(records) == 0 {
-		panic("the format of the goroutine profile has changed")
-	}
-	for _, record := range records {
-		count, owner, frames := int(atoi(record[1])), owners[record[2]], profileFrame.FindAllStringSubmatch(record[3], -1)
-		switch inner, outer := frames[0][1], frames[len(frames)-1][1]; {
-		case owner == "", strings.HasSuffix(inner, "/rpc.(*workers).work"), outer == "net/http.(*persistConn).writeLoop":
+	for _, s := range readStacks() {
+		count, owner := s.count, owners[s.label]
+		switch inner, outer := s.functions[0], s.functions[len(s.functions)-1]; {
+		case owner == "", inner == "rpc.(*workers).work", outer == "net/http.(*persistConn).writeLoop":
 		case outer == "net/http.(*persistConn).readLoop" && inner != outer: // otherwise it waits for a body to be closed
 			u["connections of "+owner] -= count
-		case strings.Contains(record[3], "/failover.(*Pool).monitor+"):
+		case slices.Contains(s.functions, "internal/connect/failover.(*Pool).monitor"):
 			u["health monitors of "+owner] += count
 		default:
 			u["goroutines of "+owner] += count
@@ -294,7 +320,6 @@ func (w *world) countTraffic(ctx context.Context, state string, limit int, appli
 	}
 	for m, sent := range before {
 		rate := float64(m.Sent()-sent) / trafficWindow.Seconds()
-		m.w.logf("RATE %s %s %.1f", state, m.name, rate)
 		if rate > float64(limit) && (m.name != proxyName || rate > float64(proxyFactor*limit)) {
 			w.broken(boundedGrowth, fmt.Errorf("%s sends %.0f packets a second while it is %s", m.name, rate, state))
 		}

@@ -70,17 +70,12 @@ func (w *world) awaitRole(ctx context.Context, find func() *machine) *machine {
 
 // findMember asks the members that have no fault, in random order.
 func (w *world) findMember(leads bool) *machine {
-	observer := w.machines[observerName].start()
-	defer observer.kill()
 	for _, i := range w.newRandom().Perm(len(memberNames)) {
 		m := w.machines[memberNames[i]]
 		if m.isExcused() {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
-		response, err := observer.newHTTPClient(m, "").call(ctx, "GET /metrics", "")
-		cancel()
-		if err == nil && strings.Contains(response.body, "\netcd_server_is_leader 1\n") == leads {
+		if text, err := m.metrics(time.Second); err == nil && strings.Contains(text, "\netcd_server_is_leader 1\n") == leads {
 			return m
 		}
 	}
