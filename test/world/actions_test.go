@@ -88,7 +88,7 @@ var actions = []action{
 	{name: "foreign-cluster", targets: []string{"alone", "outage"}, do: runForeignCluster, harm: harmless, fits: hasFormerAddress, evidence: "foreign-cluster"},
 
 	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease}, do: release, harm: harmless, uses: folderOnly},
-	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harm: harmless, uses: folderOnly, evidence: "release rollback"},
+	{name: "roll-back", targets: []string{"1", "2", "3"}, do: rollBack, harm: harmless, uses: folderOnly, evidence: "release rollback"},
 	{name: "apply-and-wait", do: applyAndWait, harm: harmless, uses: folderOnly, evidence: "apply"},
 	{name: "override", do: override, harm: harmless, uses: folderOnly, rollout: 80, calm: recoveryTime, evidence: "put"},
 	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease, harm: upset, uses: folderOnly},
@@ -261,6 +261,12 @@ func breakMachine(w *world, target string, _ time.Duration) {
 }
 
 func release(w *world, kind string, length time.Duration) { w.rollOut(w.newName(kind), length) }
+
+// rollBack publishes a release first, so that there are earlier ones to return to.
+func rollBack(w *world, number string, _ time.Duration) {
+	_ = w.apply(w.newName(goodRelease), "") // it fails during a rollout
+	w.operate(shopUser, "", "release rollback %s %s", folderPrefix, number)
+}
 
 func compact(w *world, _ string, _ time.Duration) {
 	w.compactions.Add(1)

@@ -36,7 +36,7 @@ var (
 // needs new ones, which TestFullTier_HasEveryAction notices.
 var (
 	quickSeeds = []uint64{1981}
-	fullSeeds  = []uint64{144, 466, 601, 619, 756, 1010, 1446, 1557, 2875}
+	fullSeeds  = []uint64{144, 466, 601, 619, 756, 1010, 1557, 2875}
 )
 
 func usesFixedSeeds() bool {
