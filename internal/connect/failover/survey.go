@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
@@ -109,10 +110,16 @@ func (p *Pool) accepts(ctx context.Context, e *Endpoint, r reply) bool {
 func (p *Pool) rejectedAsForeign(ctx context.Context, c *call, attempts int) (again bool) {
 	own := p.survey(ctx)
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	again = own.lineage.ID != c.expected || (len(p.mu.endpoints) == 1 && attempts < movesMin)
+	isLastResort := false
 	if !again && c.endpoint != nil {
-		c.endpoint.failed = true
+		isLastResort, c.endpoint.failed = c.endpoint.failed, true
+	}
+	p.mu.Unlock()
+	if isLastResort {
+		// No better endpoint was available. A member of the pool's own cluster would hold the call during an outage, but this
+		// one rejects it at once, and etcd's client library repeats it about a hundred times a second.
+		pause.For(ctx, pauseMax)
 	}
 	return again
 }
