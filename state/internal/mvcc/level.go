@@ -179,14 +179,10 @@ func (l *Level) Page(offset, limit int) ([]LevelEntry, error) {
 		}
 		skip := max(0, offset-r.entry)
 		take := min(r.keys-skip, limit-len(entries))
-		existing(l.root, r.rank+skip, func(r *record) bool {
-			x := l.view.store.alive(r, l.Revision)
-			if x == nil {
-				return false
-			}
+		keys := spanKeys{view: l.view, at: l.Revision, ranked: true, root: l.root, first: r.rank + skip, n: take}
+		keys.each(func(r *record, x *version) bool {
 			entries = append(entries, LevelEntry{Key: r.key(), Pair: l.view.store.pair(x, l.Revision)})
-			take--
-			return take > 0
+			return true
 		})
 	}
 	if l.view.Overtaken() {
@@ -232,7 +228,7 @@ func (v View) rebuild(prefix string) node {
 		span.End = []byte(end)
 	}
 	var records []*record
-	v.walk(span, v.Revision, func(r *record, _ *version) bool {
+	spanKeys{view: v, span: span, at: v.Revision}.each(func(r *record, _ *version) bool {
 		records = append(records, r)
 		return true
 	})

@@ -45,7 +45,7 @@ func (l *List) Read(v View, visit func(pair []byte) bool) (err error) {
 		return f
 	}
 	var last *record
-	v.walk(l.rest, at, func(r *record, x *version) bool {
+	v.keysOf(l.rest, at).each(func(r *record, x *version) bool {
 		var pair []byte
 		if pair, err = l.reader.read(v.store, v.store.rows, hit{r, x}); err != nil {
 			return false

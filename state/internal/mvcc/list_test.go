@@ -85,3 +85,71 @@ func TestList_FailsIfASweepOvertakesIt(t *testing.T) {
 		t.Errorf("the rest of the list: %v", err)
 	}
 }
+
+// A traversal that looks at the record of a deleted key would find it alive here, and return it. So the results show
+// that no kind of list spends time on such records, before, within or after its page.
+func TestLists_DoNotVisitDeletedKeys(t *testing.T) {
+	const keys = 3000
+	want := []string{"1000", "1001", "2000"}
+	s := emptyStore(t)
+	b := s.rows.Batch()
+	w := s.Begin(batchRows{b})
+	var deleted []string
+	for i := range keys {
+		key := fmt.Sprintf("%04d", i)
+		w.Put([]byte(key), nil, 0)
+		if !slices.Contains(want, key) {
+			deleted = append(deleted, key)
+		}
+	}
+	w.Seal(nil)
+	for _, key := range deleted {
+		w.Delete(key)
+	}
+	w.Seal(nil)
+	if err := b.Commit(); err != nil {
+		t.Fatal(err)
+	}
+	v := w.Publish()
+	for _, key := range deleted {
+		s.index.find([]byte(key)).head.Load().deleted = false
+	}
+
+	keyOf := func(pair []byte) string {
+		f, err := parsePair(pair)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(f.key)
+	}
+	got := map[string][]string{}
+	span := Span{[]byte("0"), []byte("3")}
+	q := &pb.RangeRequest{Key: span.Key, RangeEnd: span.End, Revision: int64(v.Revision), KeysOnly: true}
+	for l := NewList(q, int64(len(want))); !l.Done(); {
+		err := l.Read(v, func(pair []byte) bool {
+			got["List"] = append(got["List"], keyOf(pair))
+			return false
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	response, err := v.Range(q, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, pair := range response.Pairs {
+		got["Range"] = append(got["Range"], keyOf(pair))
+	}
+	for key := range v.Ascend("0", "3") {
+		got["Ascend"] = append(got["Ascend"], key)
+	}
+	for key := range v.Each(span) {
+		got["Each"] = append(got["Each"], string(key))
+	}
+	for _, kind := range []string{"List", "Range", "Ascend", "Each"} {
+		if !slices.Equal(got[kind], want) {
+			t.Errorf("%s has visited %d keys, beginning with %q", kind, len(got[kind]), got[kind][:min(3, len(got[kind]))])
+		}
+	}
+}

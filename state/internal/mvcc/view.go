@@ -70,20 +70,13 @@ func (v View) Overtaken() bool { return Revision(v.store.floor.Load()) > v.Revis
 // O(log n) and visits keys only as the caller continues.
 func (v View) Ascend(from, to string) iter.Seq2[string, Pair] {
 	return func(yield func(string, Pair) bool) {
-		visit := func(r *record) bool {
-			if r.key() >= to {
-				return false
-			}
-			x := v.store.alive(r, v.Revision)
-			return x == nil || yield(r.key(), v.store.pair(x, v.Revision))
+		if from >= to {
+			return
 		}
-		if root, ok := v.rootAt(v.Revision); ok {
-			if root != nil {
-				existing(root, rank(root, from), visit)
-			}
-		} else if v.root != nil {
-			ascend(v.root, from, visit)
-		}
+		// The bound is checked again because a Span treats an end of one zero byte as no end.
+		v.keysOf(Span{[]byte(from), []byte(to)}, v.Revision).each(func(r *record, x *version) bool {
+			return r.key() < to && yield(r.key(), v.store.pair(x, v.Revision))
+		})
 	}
 }
 
@@ -398,53 +391,46 @@ func bounds(root node, span Span) (first, n int) {
 }
 
 func (v View) count(span Span, at Revision) int {
-	if root, ok := v.rootAt(at); ok && !span.one() {
-		_, n := bounds(root, span)
-		return n
+	keys := v.keysOf(span, at)
+	if keys.ranked {
+		return keys.n
 	}
 	if n, known := v.store.pages.count(at, span); known {
 		return n
 	}
 	n := 0
-	v.walk(span, at, func(*record, *version) bool { n++; return true })
+	keys.each(func(*record, *version) bool { n++; return true })
 	return n
 }
 
 // window returns the first keys of a span at a revision, at most limit of them unless that is
 // 0, and the number of all. If last is set, it returns the last keys in descending order.
 func (v View) window(span Span, at Revision, limit int, last bool) (hits []hit, count int) {
-	root, ok := v.rootAt(at)
-	if ok && !span.one() {
-		first, n := bounds(root, span)
-		take := n
-		if limit > 0 && limit < n {
-			take = limit
+	keys := v.keysOf(span, at)
+	if keys.ranked {
+		count = keys.n
+		if limit > 0 && limit < count {
+			keys.n = limit
 		}
 		if last {
-			first += n - take
+			keys.first += count - keys.n
 		}
-		if take == 0 {
-			return nil, n
+		if keys.n == 0 {
+			return nil, count
 		}
-		hits = make([]hit, 0, take)
-		existing(root, first, func(r *record) bool {
-			x := v.store.alive(r, at)
-			if x == nil { // removed by a sweep; the caller checks the floor
-				must(Revision(v.store.floor.Load()) > at, "K1: a root contains the keys that exist")
-				return false
-			}
+		hits = make([]hit, 0, keys.n)
+		keys.each(func(r *record, x *version) bool {
 			hits = append(hits, hit{r, x})
-			return len(hits) < take
+			return true
 		})
-		count = n
 	} else if left, known := v.store.pages.count(at, span); known && limit > 0 && !last {
 		count = left
-		v.walk(span, at, func(r *record, x *version) bool {
+		keys.each(func(r *record, x *version) bool {
 			hits = append(hits, hit{r, x})
 			return len(hits) < limit
 		})
 	} else {
-		v.walk(span, at, func(r *record, x *version) bool {
+		keys.each(func(r *record, x *version) bool {
 			if limit == 0 || last || count < limit {
 				hits = append(hits, hit{r, x})
 			}
@@ -471,28 +457,4 @@ func (v View) each(span Span, visit func(*record, *version) bool) {
 			return
 		}
 	}
-}
-
-// walk visits all records of a span, also those of deleted keys, and calls visit for the keys
-// that existed at a revision.
-func (v View) walk(span Span, at Revision, visit func(*record, *version) bool) {
-	if span.one() {
-		if r := v.store.index.find(span.Key); r != nil {
-			if x := v.store.alive(r, at); x != nil {
-				visit(r, x)
-			}
-		}
-		return
-	}
-	if v.root == nil {
-		return
-	}
-	end, open := string(span.End), span.open()
-	ascend(v.root, string(span.Key), func(r *record) bool {
-		if !open && r.key() >= end {
-			return false
-		}
-		x := v.store.alive(r, at)
-		return x == nil || visit(r, x)
-	})
 }
