@@ -37,7 +37,7 @@ func largeStore(o options) *section {
 			}}),
 			l.during(operation{name: "restart", do: restartFollower}),
 			l.during(operation{name: "killed leader", do: killLeader, pauseGoal: time.Second}),
-			l.during(operation{name: "replacement", do: replaceFollower, durationGoal: 10 * time.Minute, tailGoal: 2}),
+			l.during(operation{name: "replacement", do: replaceFollower, durationGoal: 10 * time.Minute}),
 			l.during(operation{name: "compaction", do: compactAll}),
 			l.during(operation{name: "backup", do: backUp}),
 		},
@@ -85,7 +85,6 @@ type operation struct {
 
 	// Upper bounds; 0: none.
 	durationGoal, pauseGoal time.Duration
-	tailGoal                float64 // of the p99 latency, relative to the reference
 }
 
 // during returns a step that measures the puts during an operation, and for --seconds after it.
@@ -165,7 +164,7 @@ func (l *large) measures(op operation, took, longestPause time.Duration, puts *s
 		l.tail = tail
 	} else {
 		add("duration", microseconds, micros(took), micros(op.durationGoal))
-		add("p99 latency / undisturbed", share, float64(tail)/float64(l.tail), op.tailGoal)
+		add("p99 latency / undisturbed", share, float64(tail)/float64(l.tail), 0)
 	}
 	add("p99 latency", microseconds, micros(tail), 0)
 	add("p99.9 latency", microseconds, micros(puts.latency.Quantile(0.999)), 0)
@@ -231,12 +230,8 @@ func replaceFollower(ctx context.Context, h *target, client *clientv3.Client) er
 	lost.remove()
 	h.others = slices.Delete(h.others, i, i+1)
 	client.SetEndpoints(urls(h.all())...)
-	err = h.poll(ctx, 500*time.Millisecond, func() error {
-		_, err := client.MemberRemove(ctx, status.Header.MemberId)
-		return except(err, rpctypes.ErrMemberNotFound)
-	})
-	if err != nil {
-		return fmt.Errorf("remove the member: %w", err)
+	if err := h.removeMember(ctx, client, status.Header.MemberId); err != nil {
+		return err
 	}
 
 	learner, id, err := h.startLearner(ctx)
@@ -245,15 +240,33 @@ func replaceFollower(ctx context.Context, h *target, client *clientv3.Client) er
 	}
 	learner.number = lost.number
 	h.others = append(h.others, learner)
-	err = learner.poll(ctx, 500*time.Millisecond, func() error {
+	err = learner.promote(ctx, client, id)
+	client.SetEndpoints(urls(h.all())...)
+	return err
+}
+
+// removeMember removes a member from the cluster of s.
+func (s *server) removeMember(ctx context.Context, client *clientv3.Client, id uint64) error {
+	err := s.poll(ctx, 500*time.Millisecond, func() error {
+		_, err := client.MemberRemove(ctx, id)
+		return except(err, rpctypes.ErrMemberNotFound)
+	})
+	if err != nil {
+		return fmt.Errorf("remove the member: %w", err)
+	}
+	return nil
+}
+
+// promote makes the learner s a voter as soon as the leader allows it, and waits until it serves.
+func (s *server) promote(ctx context.Context, client *clientv3.Client, id uint64) error {
+	err := s.poll(ctx, 50*time.Millisecond, func() error {
 		_, err := client.MemberPromote(ctx, id)
 		return except(err, rpctypes.ErrMemberNotLearner)
 	})
-	if err == nil {
-		err = learner.serving(ctx)
+	if err != nil {
+		return err
 	}
-	client.SetEndpoints(urls(h.all())...)
-	return err
+	return s.serving(ctx)
 }
 
 // except returns err, unless it is the one that reports that an earlier attempt has succeeded.

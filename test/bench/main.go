@@ -112,7 +112,7 @@ func parse() options {
 	flag.Float64Var(&o.seconds, "seconds", 3, "measured seconds in each round, after a warm-up of a fifth of that")
 	flag.IntVar(&o.conns, "conns", 8, "number of connections for loads with many callers")
 	flag.IntVar(&o.streams, "streams", 64, "number of callers on each of these connections")
-	flag.IntVar(&o.members, "members", 1, "number of members in each cluster; clients use the leader, CPU is the sum of all; of the long loads only for nodes and stalls")
+	flag.IntVar(&o.members, "members", 1, "number of members in each cluster; clients use the leader, CPU is the sum of all; of the long loads only for nodes, stalls and replace")
 	flag.IntVar(&o.value, "value", 256, "size of a value in bytes")
 	flag.Uint64Var(&o.keys, "keys", 100_000, "number of keys")
 	flag.Uint64Var(&o.big, "big", 1_000_000, "number of keys for big, of puts for burst, and of old events for watch-behind")
@@ -131,7 +131,7 @@ func parse() options {
 	flag.StringVar(&o.etcdutl, "etcdutl", "", "path of etcdutl, for footprint; default: built from test/bench/etcd")
 	flag.StringVar(&o.benchmark, "benchmark", "", "path of etcd's benchmark, for etcd-tool; default: built from test/bench/etcd")
 	flag.StringVar(&o.page, "page", "", "Markdown files, separated by commas: run their loads and update their tables")
-	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady, slow-disk and large")
+	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady, slow-disk, large and replace")
 	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts, and that stalls holds")
 	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
 	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large and data-standby measure puts; a fleet idles for a third of it")
@@ -140,8 +140,8 @@ func parse() options {
 	flag.BoolVar(&o.busy, "busy", false, "print tables even if other processes used over a tenth of the cores; pages and charts never get them")
 	flag.StringVar(&o.trace, "trace", "", "directory for execution traces of the longest writes and CPU profiles, for nodes, stalls and large")
 	flag.StringVar(&o.kubernetes, "kubernetes", "1.37", "version of the API servers that nodes and stalls simulate: 1.37 or 1.38")
-	flag.StringVar(&o.objects, "objects", encrypted, "values of nodes, stalls and large: "+encrypted+" or "+compressible)
-	flag.Float64Var(&o.size, "size", 1, "gigabytes of objects for large")
+	flag.StringVar(&o.objects, "objects", encrypted, "values of nodes, stalls, large and replace: "+encrypted+" or "+compressible)
+	flag.Float64Var(&o.size, "size", 1, "gigabytes of objects for large and replace")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "bench: unknown argument %q\n", flag.Arg(0))
@@ -300,7 +300,7 @@ const (
 
 func sections(o options) []*section {
 	nodes, stalls := kubernetesSections(o)
-	all := []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), distantStandby(), sharedConnection(o), nodes, stalls, largeStore(o), putTails(o), manyPods(o), failoverTimes(o),
+	all := []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), distantStandby(), sharedConnection(o), nodes, stalls, largeStore(o), replacement(o), putTails(o), manyPods(o), failoverTimes(o),
 		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
 		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o), etcdTool(o), smallStore(o),
 		burst(o, "burst", false), burst(o, "burst-compacted", true)}
