@@ -5,11 +5,8 @@ import (
 	"fmt"
 	"os"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/rules/failstop"
-	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
@@ -102,9 +99,7 @@ func (m *Member) activate(log replica.LogSummary) error {
 	o, view := &m.o, m.View()
 	if log.Mark.Index > uint64(view.Index) {
 		// Either a crash has interrupted the restore of a snapshot, or the table has lost data.
-		at := &raftpb.SnapshotMetadata{Index: &log.Mark.Index, Term: &log.Mark.Term}
-		file := o.FS.PathJoin(m.snapshots.received.dir, peer.SnapshotFile(at))
-		if err := m.snapshots.received.check(m.machine, at, file); err != nil {
+		if err := m.snapshots.received.find(m.machine, positionOf(log.Mark), m.storage.budget); err != nil {
 			err = fmt.Errorf("it is at entry %d, but the log continues entry %d: %w", view.Index, log.Mark.Index, err)
 			return o.unusableTable(err, view)
 		}

@@ -68,22 +68,28 @@ const callCaughtUp = "caught-up"
 
 // checkPromotion asks the leader whether a learner may be promoted.
 func (c changes) checkPromotion(ctx context.Context, learner state.MemberID) error {
-	_, err := c.callLeader(ctx, callCaughtUp, binary.BigEndian.AppendUint64(nil, uint64(learner)), c.handleCaughtUp)
+	local := func(ctx context.Context, body []byte) ([]byte, error) { return c.handleCaughtUp(ctx, c.id, body) }
+	_, err := c.callLeader(ctx, callCaughtUp, binary.BigEndian.AppendUint64(nil, uint64(learner)), local)
 	return err
 }
 
-func (c changes) handleCaughtUp(ctx context.Context, body []byte) ([]byte, error) {
+func (c changes) handleCaughtUp(ctx context.Context, from uint64, body []byte) ([]byte, error) {
 	if len(body) != 8 {
 		return nil, fault.Malformed
 	}
-	return nil, c.awaitLearner(ctx, state.MemberID(binary.BigEndian.Uint64(body)))
+	learner, ready := binary.BigEndian.Uint64(body), successor.Learner.ReadyOnRequest
+	if learner == from {
+		// A learner rejects the membership requests of clients, so it asks for itself only after it has joined.
+		ready = successor.Learner.ReadyAutomatically
+	}
+	return nil, c.awaitLearner(ctx, state.MemberID(learner), ready)
 }
 
-// awaitLearner returns nil if a learner is active and has enough of this leader's log.
+// awaitLearner returns nil if a learner is active, and ready accepts its position in this leader's log.
 //
 // The leader's view of a learner may be a tick or a heartbeat old. So awaitLearner retries for a few ticks, rather than
 // reject a learner that has just caught up.
-func (c changes) awaitLearner(ctx context.Context, learner state.MemberID) error {
+func (c changes) awaitLearner(ctx context.Context, learner state.MemberID, ready func(successor.Learner) bool) error {
 	const ticks = 5
 	for i := 0; ; i++ {
 		s := c.replica.Status()
@@ -91,7 +97,7 @@ func (c changes) awaitLearner(ctx context.Context, learner state.MemberID) error
 			return fault.NotLeader
 		}
 		if slices.ContainsFunc(s.Progress, func(p replica.Progress) bool {
-			return p.ID == uint64(learner) && p.Active && learnerPosition(s, p).ReadyOnRequest()
+			return p.ID == uint64(learner) && p.Active && ready(learnerPosition(s, p))
 		}) {
 			return nil
 		}

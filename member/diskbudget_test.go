@@ -11,10 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -96,28 +94,4 @@ func testDefragmentWithoutSpace(t *testing.T) {
 	fs.free.Store(1 << 30)
 	must(m.scrubber.scrub(t.Context())) // waits for the delayed deletions
 	must(m.Defragment(t.Context()))
-}
-
-func TestSnapshot_IsDiscardedIfTheMemberHasCaughtUp(t *testing.T) {
-	fs := vfs.NewMem()
-	m, err := Open(testOptions(fs, true, keepAll))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Close()
-	m.snapshots.received.dir = "/"
-	at := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1))}
-	name := "/" + peer.SnapshotFile(at)
-	file, err := fs.Create(name, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file.Close()
-	message := &raftpb.Message{Type: raftpb.MsgSnap.Enum(), Snapshot: &raftpb.Snapshot{Metadata: at}}
-	if err := m.snapshots.take(message, name); err != nil {
-		t.Error(err)
-	}
-	if _, err := fs.Stat(name); err == nil {
-		t.Error("the file remains")
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"time"
 
@@ -162,7 +163,8 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 		return nil, err
 	}
 	m.identity.storeLineage() // earlier versions did not write the file
-	err = m.snapshots.received.drop(machine.View().Index)
+	// The replica has restored the snapshot that the log depends on, if any. Raft knows nothing of the others.
+	err = m.snapshots.received.drop(machine, math.MaxUint64)
 	if err == nil && o.Peers != nil {
 		err = m.openPeers()
 	}

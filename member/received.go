@@ -3,36 +3,64 @@ package member
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/base/pagecache"
-	"github.com/kvorum/kvorum/internal/base/sparse"
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
 
-// receivedSnapshots are the files of snapshots from other members. A file is kept until it was restored or is out of
-// date, so that the next start can restore it after a crash. The exception is a nearly full disk: see the method open.
+// receivedSnapshots are the snapshots from other members. Each is kept until it was installed or is out of date, so that
+// the next start can install it after a crash.
+//
+// They are tables in the state machine's staging.Area. Versions up to 0.7.0 stored them in files instead. Such a file is
+// never written here, but the log of an upgraded member may depend on one.
 type receivedSnapshots struct {
-	fs     vfs.FS
-	dir    string      // "": this member receives none
-	budget *diskBudget // nil: space is unlimited
+	fs  vfs.FS
+	dir string // directory of the files; "": there are none
 }
 
-// check returns an error unless the file contains the snapshot that at describes.
-func (r receivedSnapshots) check(machine *state.Machine, at *raftpb.SnapshotMetadata, name string) error {
-	file, err := r.fs.Open(name)
+func positionOf(m replica.Mark) staging.Position {
+	return staging.Position{Index: m.Index, Term: m.Term}
+}
+
+func (r receivedSnapshots) path(at staging.Position) string {
+	return r.fs.PathJoin(r.dir, peer.SnapshotFile(&raftpb.SnapshotMetadata{Term: &at.Term, Index: &at.Index}))
+}
+
+// find returns an error unless an earlier process has left an intact snapshot that can be restored. It changes no file,
+// and must precede Machine.Activate.
+func (r receivedSnapshots) find(machine *state.Machine, at staging.Position, budget *diskBudget) error {
+	area := staging.AreaOf(machine)
+	skipped := area.Recover()
+	if slices.Contains(area.Staged(), at) {
+		return nil
+	}
+	info, err := r.fs.Stat(r.path(at))
+	if err != nil {
+		return errors.Join(fmt.Errorf("open received snapshot: %w", err), skipped)
+	}
+	// A restore that fills the disk would fail at every start. After an error here, a repair deletes the file first.
+	if err := budget.claim(info.Size() + restoreMargin(info.Size())); err != nil {
+		return err
+	}
+	return r.checkFile(machine, at)
+}
+
+// checkFile returns an error unless the file of a snapshot is intact, and contains what its name says.
+func (r receivedSnapshots) checkFile(machine *state.Machine, at staging.Position) error {
+	file, err := r.fs.Open(r.path(at))
 	if err != nil {
 		return fmt.Errorf("open received snapshot: %w", err)
 	}
 	index, term, err := machine.CheckSnapshot(file)
-	if err == nil && (uint64(index) != at.GetIndex() || uint64(term) != at.GetTerm()) {
-		err = fmt.Errorf("it is of entry %d of term %d, not of entry %d of term %d", index, term, at.GetIndex(), at.GetTerm())
+	if err == nil && (uint64(index) != at.Index || uint64(term) != at.Term) {
+		err = fmt.Errorf("it is of entry %d of term %d, not of entry %d of term %d", index, term, at.Index, at.Term)
 	}
 	if err = errors.Join(err, file.Close()); err != nil {
 		return fmt.Errorf("check received snapshot: %w", err)
@@ -42,65 +70,52 @@ func (r receivedSnapshots) check(machine *state.Machine, at *raftpb.SnapshotMeta
 
 // restore replaces the state by the snapshot at m.
 func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error {
-	if r.dir == "" {
-		return errors.New("this member keeps no snapshots of others")
+	err := staging.AreaOf(machine).Install(positionOf(m))
+	if errors.Is(err, staging.ErrNotStaged) && r.dir != "" {
+		err = r.restoreFile(machine, positionOf(m))
 	}
-	name := peer.SnapshotFile(&raftpb.SnapshotMetadata{Term: &m.Term, Index: &m.Index})
-	file, err := r.open(r.fs.PathJoin(r.dir, name))
+	if err != nil {
+		return err
+	}
+	return r.drop(machine, m.Index)
+}
+
+func (r receivedSnapshots) restoreFile(machine *state.Machine, at staging.Position) error {
+	file, err := r.fs.Open(r.path(at))
 	if err != nil {
 		return fmt.Errorf("open received snapshot: %w: this member was to be rebuilt from it; %s", err, rejoinAdvice)
 	}
-	if err := errors.Join(machine.Restore(file), file.Close()); err != nil {
-		return err
-	}
-	return r.drop(state.Index(m.Index))
+	return errors.Join(machine.Restore(file), file.Close())
 }
 
-// open opens a snapshot for its restore. If the disk cannot hold the old table, the snapshot and the new table without
-// becoming almost full, reading consumes the file. After a crash, the table is then behind the log, and the next start
-// repairs it. Nothing is lost, because the member acknowledges a snapshot only after the restore.
-func (r receivedSnapshots) open(name string) (io.ReadCloser, error) {
-	info, err := r.fs.Stat(name)
-	if err != nil {
-		return nil, err
-	}
-	if b := r.budget; b != nil {
-		needed := info.Size() + restoreMargin(info.Size()) + b.usage(b.dir).fullBelow
-		if b.claim(needed) != nil && sparse.Supported(name) {
-			return sparse.Consume(name)
-		}
-	}
-	file, err := r.fs.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{pagecache.ReadOnce(file), file}, nil
+// drop removes the snapshots up to an index.
+func (r receivedSnapshots) drop(machine *state.Machine, upTo uint64) error {
+	_, err := r.dropFiles(upTo)
+	return errors.Join(err, staging.AreaOf(machine).Drop(upTo))
 }
 
-// drop removes the snapshots up to an index that the state has passed.
-func (r receivedSnapshots) drop(upTo state.Index) error {
+// dropFiles removes the files of the snapshots up to an index, and reports whether there were any.
+func (r receivedSnapshots) dropFiles(upTo uint64) (found bool, err error) {
 	if r.dir == "" {
-		return nil
+		return false, nil
 	}
 	files, err := r.fs.List(r.dir)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return fmt.Errorf("list received snapshots: %w", err)
+		return false, fmt.Errorf("list received snapshots: %w", err)
 	}
 	for _, name := range files {
-		var term, index uint64
-		_, err := fmt.Sscanf(name, "received-%x-%x", &term, &index)
-		if err != nil || name != peer.SnapshotFile(&raftpb.SnapshotMetadata{Term: &term, Index: &index}) || index > uint64(upTo) {
+		var at staging.Position
+		_, err := fmt.Sscanf(name, "received-%x-%x", &at.Term, &at.Index)
+		if err != nil || name != r.fs.PathBase(r.path(at)) || at.Index > upTo {
 			continue
 		}
-		if err := r.fs.Remove(r.fs.PathJoin(r.dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("remove received snapshot: %w", err)
+		found = true
+		if err := r.fs.Remove(r.path(at)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return found, fmt.Errorf("remove received snapshot: %w", err)
 		}
 	}
-	return nil
+	return found, nil
 }

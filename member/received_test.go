@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -25,7 +26,7 @@ func memoryMachine(t testing.TB) *state.Machine {
 	return m
 }
 
-func TestReceivedSnapshots_AreKeptUntilRestored(t *testing.T) {
+func TestSnapshotFiles_AreKeptUntilRestored(t *testing.T) {
 	source := memoryMachine(t)
 	if err := source.Bootstrap(state.Genesis{Cluster: 1, Index: 9, Term: 2, Members: []state.Member{{ID: 1, PeerURLs: []string{"http://a:1"}}}}); err != nil {
 		t.Fatal(err)
@@ -86,7 +87,7 @@ func TestReceivedSnapshots_AreKeptUntilRestored(t *testing.T) {
 	}
 }
 
-// Raft must not see a snapshot that cannot be restored.
+// Raft must not see a snapshot that cannot be restored, and a start must not rely on such a file.
 func TestReceivedSnapshots_AreChecked(t *testing.T) {
 	source := memoryMachine(t)
 	if err := source.Bootstrap(state.Genesis{Cluster: 1, Index: 9, Term: 2, Members: []state.Member{{ID: 1, PeerURLs: []string{"http://a:1"}}}}); err != nil {
@@ -112,7 +113,8 @@ func TestReceivedSnapshots_AreChecked(t *testing.T) {
 		{"of another term", whole.Bytes(), 1, 9, 3, false},
 		{"of another cluster", whole.Bytes(), 7, 9, 2, false},
 	} {
-		f, err := r.fs.Create("file", vfs.WriteCategoryUnspecified)
+		at := staging.Position{Index: tt.index, Term: tt.term}
+		f, err := r.fs.Create(r.path(at), vfs.WriteCategoryUnspecified)
 		if err == nil {
 			_, err = f.Write(bytes.Clone(tt.data))
 		}
@@ -123,8 +125,12 @@ func TestReceivedSnapshots_AreChecked(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := r.check(machine, &raftpb.SnapshotMetadata{Index: &tt.index, Term: &tt.term}, "file"); (err == nil) != tt.good {
-			t.Errorf("%s: %v", tt.name, err)
+		if err := r.checkFile(machine, at); (err == nil) != tt.good {
+			t.Errorf("%s, as a file: %v", tt.name, err)
+		}
+		area := staging.AreaOf(machine)
+		if err := stage(area.Begin, tt.data, at); (err == nil) != tt.good || (len(area.Staged()) == 1) != tt.good || area.Receiving() {
+			t.Errorf("%s: %v; staged: %v", tt.name, err, area.Staged())
 		}
 		if err := machine.Close(); err != nil {
 			t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -219,9 +220,13 @@ func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 		return err
 	}
 	if v := r.damaged.view; v != nil && uint64(v.Index) < r.log.Mark.Index && !r.interrupted {
-		if r.interrupted, err = state.DiscardRestore(r.o.FS, r.o.State.Dir); err != nil {
+		// The start has found no usable snapshot, and the copy may need the space of the others.
+		hadStage, stageErr := state.DiscardRestore(r.o.FS, r.o.State.Dir)
+		hadFile, fileErr := receivedSnapshots{r.o.FS, r.o.Peers.Dir}.dropFiles(math.MaxUint64)
+		if err := errors.Join(stageErr, fileErr); err != nil {
 			return err
 		}
+		r.interrupted = hadStage || hadFile
 	}
 	defer func() {
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/wal"
@@ -225,7 +226,13 @@ func (s *salvager) fromRows() (_ *Salvaged, err error) {
 
 // restoreReceived restores the newest received snapshot that is intact and newer than the state.
 func (s *salvager) restoreReceived(m *state.Machine) {
-	names, _ := vfs.Default.List(s.o.SnapshotsDir) // usually there are none
+	area := staging.AreaOf(m)
+	for _, at := range slices.Backward(area.Staged()) {
+		if area.Install(at) == nil {
+			break
+		}
+	}
+	names, _ := vfs.Default.List(s.o.SnapshotsDir) // see receivedSnapshots
 	slices.Sort(names)
 	for _, name := range slices.Backward(names) {
 		if f, err := os.Open(vfs.Default.PathJoin(s.o.SnapshotsDir, name)); err == nil {

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -214,14 +213,11 @@ func (s *scrubber) appliedByAll(ctx context.Context, index uint64) error {
 // dropReceived removes outdated snapshots from other members, and returns an error if any others are left. Package
 // peer removes an unfinished one when its sender does not continue it.
 func (s *scrubber) dropReceived() error {
-	if err := s.received.drop(s.view().Index); err != nil || s.received.dir == "" {
+	if err := s.received.drop(s.machine, uint64(s.view().Index)); err != nil {
 		return err
 	}
-	names, err := s.received.fs.List(s.received.dir)
-	if err == nil && slices.ContainsFunc(names, isReceivedSnapshot) {
-		err = fmt.Errorf("it is still receiving a snapshot in %s", s.received.dir)
+	if area := staging.AreaOf(s.machine); area.Receiving() || len(area.Staged()) > 0 {
+		return errors.New("it is still receiving a snapshot")
 	}
-	return err
+	return nil
 }
-
-func isReceivedSnapshot(name string) bool { return strings.HasPrefix(name, "received-") }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/base/writebehind"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/peer"
@@ -50,22 +51,28 @@ func (sn *snapshots) write(ctx context.Context, index uint64, w io.Writer) (*raf
 	}, nil
 }
 
-// take passes a received snapshot to the replica if it is valid. It also
-// removes snapshots that were never restored and are out of date.
-func (sn *snapshots) take(message *raftpb.Message, file string) error {
-	at := message.GetSnapshot().GetMetadata()
-	outdated := func() bool { return at.GetIndex() <= uint64(sn.view().Index) }
-	if err := sn.received.drop(sn.view().Index); err != nil {
+// begin starts to receive a snapshot.
+func (sn *snapshots) begin() (staging.Writer, error) {
+	if err := sn.dropOutdated(); err != nil { // first, because the new one may need their space
+		return nil, err
+	}
+	if err := sn.space.admitChunk(0, 0); err != nil { // even an empty table has files, and a failed write ends the member
+		return nil, err
+	}
+	return staging.AreaOf(sn.machine).Begin()
+}
+
+// dropOutdated removes the snapshots that Raft has ignored, once the state has passed them.
+func (sn *snapshots) dropOutdated() error {
+	return sn.received.drop(sn.machine, uint64(sn.view().Index))
+}
+
+// take passes a snapshot to the replica after it was verified and made durable.
+func (sn *snapshots) take(message *raftpb.Message, _ string) error {
+	// This removes the new snapshot too if this member has caught up meanwhile. Raft does not restore an outdated
+	// snapshot, but must still see the message, to report its position to the leader.
+	if err := sn.dropOutdated(); err != nil {
 		return err
-	}
-	err := sn.received.check(sn.machine, at, file)
-	if err == nil {
-		err = sn.space.admitFile(file)
-	}
-	// Ignore the error if this member has caught up meanwhile: drop may have deleted the file, and Raft does not
-	// restore an outdated snapshot, but only reports its position to the leader.
-	if err != nil && !outdated() {
-		return errors.Join(err, sn.received.fs.Remove(file))
 	}
 	sn.noteSnapshot()
 	sn.replica.Step(message)

@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/sparse"
 	"github.com/kvorum/kvorum/state"
 )
 
-// snapshotSpace rejects snapshots that this member has no room to receive and restore. It then suspends the member,
+// snapshotSpace rejects snapshots that this member has no room for. It then suspends the member,
 // so that the leader does not fill the disk again and again.
 type snapshotSpace struct {
 	*node
@@ -24,28 +23,16 @@ type snapshotSpace struct {
 const snapshotRetry = 15 * time.Second
 
 // restoreMargin returns by how much a table may be larger than the snapshot that it is restored from.
-func restoreMargin(snapshotBytes int64) int64 { return snapshotBytes/16 + sparse.StepBytes }
+func restoreMargin(snapshotBytes int64) int64 { return snapshotBytes/16 + 1<<20 }
 
-// admitChunk is called before each write of a snapshot, whose final size is unknown.
+// admitChunk is called before each write of a snapshot, whose final size is unknown. Both sizes are of uncompressed data.
 func (s *snapshotSpace) admitChunk(received, chunk int64) error {
-	return s.claim(received, chunk+restoreMargin(received))
-}
-
-// admitFile is called before Raft accepts a complete snapshot, after which the restore must not fail.
-func (s *snapshotSpace) admitFile(name string) error {
-	info, err := s.disks.budget.fs.Stat(name)
-	if err != nil || sparse.Supported(name) {
-		return err
-	}
-	return s.claim(info.Size(), info.Size()+restoreMargin(info.Size()))
-}
-
-func (s *snapshotSpace) claim(written, more int64) error {
+	more := chunk + restoreMargin(received)
 	err := s.disks.budget.claim(more)
 	if err == nil {
 		return nil
 	}
-	needed := written + more + 2*floorBytes
+	needed := received + more + 2*floorBytes
 	s.disks.suspend(needed)
 	select {
 	case s.rejected <- needed:

@@ -56,7 +56,7 @@ func (s survey) members(ctx context.Context) (all []leader.MemberHealth) {
 		all = append(all, leader.MemberHealth{
 			ID: one.ID, Name: one.Name, Learner: one.Learner, Spare: facts[i].Spare, Unreached: unreachedByAll(facts, id),
 			Answers:  slices.ContainsFunc(facts, func(f health.Facts) bool { return slices.Contains(f.Reaches, id) }),
-			CaughtUp: p.ID == id && s.sound(view, one.ID) && learnerPosition(status, p).ReadyAsSpare(),
+			CaughtUp: p.ID == id && s.sound(view, one.ID) && learnerPosition(status, p).ReadyAutomatically(),
 		})
 	}
 	return all

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/leader"
@@ -48,7 +49,7 @@ func (m *Member) wireData() {
 	m.hub = watch.New(watchOptions)
 
 	budget := m.storage.budget
-	received := receivedSnapshots{fs: o.FS, budget: budget}
+	received := receivedSnapshots{fs: o.FS}
 	if o.Peers != nil {
 		received.dir = o.Peers.Dir
 	}
@@ -139,6 +140,7 @@ func (m *Member) openPeers() (err error) {
 	if err != nil {
 		return err
 	}
+	staging.ReceiveInto(m.peers, m.snapshots.begin)
 	m.handleCalls()
 	members := membershipOf(m.machine.View())
 	if members.Index == 0 {
@@ -152,7 +154,6 @@ func (m *Member) openPeers() (err error) {
 
 // handleCalls registers the methods that other members can call.
 func (m *Member) handleCalls() {
-	m.handle(callCaughtUp, m.changes.handleCaughtUp)
 	m.handle(callHasData, m.changes.handleHasData)
 	m.handle(callDiskFull, m.disks.alarm.handleDiskFull)
 	m.handle(callScrub, m.scrubber.handleScrub)
@@ -162,6 +163,7 @@ func (m *Member) handleCalls() {
 		m.autopilot.Chosen()
 		return nil, nil
 	})
+	m.peers.Handle(callCaughtUp, m.changes.handleCaughtUp)
 	m.peers.Handle(callReach, reachability{&m.node}.handleReach)
 	m.peers.Handle(callChecksums, m.checksums.handleChecksums)
 	m.peers.Handle(callFormat, m.upgrades.handleFormat)

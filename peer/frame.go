@@ -38,6 +38,8 @@ const (
 	frameCancel        frameType = 12
 	frameCallback      frameType = 13
 	frameSnapshotPart  frameType = 14
+
+	frameCompressedChunk frameType = 15
 )
 
 var (

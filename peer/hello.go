@@ -34,33 +34,35 @@ const (
 // hello is the message with which each side of a connection identifies itself.
 // The receiver's hello also accepts the connection or refuses it.
 type hello struct {
-	min, max    uint16
-	channel     Channel
-	refusal     Reason // why a response refuses the connection; 0 if it accepts
-	cluster     uint64
-	from, to    uint64
-	incarnation uint64
-	attempt     uint64 // number of the connection within the caller's run; the response repeats it
-	membership  uint64 // index of the sender's membership
-	server      string // version of the sender's server
-	text        string // in a response: details of the refusal
-	addresses   []string
-	callsBack   bool   // the sender opens connections that the receiver requests
-	keepsParts  bool   // the sender keeps the received part of a snapshot for the next connection
-	infersEnds  bool   // the sender accepts messages without From and To
-	callback    uint64 // if not 0, the attempt number under which the receiver requested this connection
-	hasLeader   bool   // the sender follows a leader, or leads
-	token       uint64 // see Run
-	lineage     lineage.Lineage
+	min, max     uint16
+	channel      Channel
+	refusal      Reason // why a response refuses the connection; 0 if it accepts
+	cluster      uint64
+	from, to     uint64
+	incarnation  uint64
+	attempt      uint64 // number of the connection within the caller's run; the response repeats it
+	membership   uint64 // index of the sender's membership
+	server       string // version of the sender's server
+	text         string // in a response: details of the refusal
+	addresses    []string
+	callsBack    bool   // the sender opens connections that the receiver requests
+	keepsParts   bool   // the sender keeps the received part of a snapshot for the next connection
+	infersEnds   bool   // the sender accepts messages without From and To
+	decompresses bool   // the sender accepts compressed chunks of snapshots
+	callback     uint64 // if not 0, the attempt number under which the receiver requested this connection
+	hasLeader    bool   // the sender follows a leader, or leads
+	token        uint64 // see Run
+	lineage      lineage.Lineage
 }
 
 func (h *hello) run() lineage.Run { return lineage.Run{Incarnation: h.incarnation, Token: h.token} }
 
 const (
-	callsBackFlag  = 1
-	keepsPartsFlag = 2
-	hasLeaderFlag  = 4
-	infersEndsFlag = 8
+	callsBackFlag    = 1
+	keepsPartsFlag   = 2
+	hasLeaderFlag    = 4
+	infersEndsFlag   = 8
+	decompressesFlag = 16
 )
 
 // Reason is why a member refuses or ends a connection.
@@ -223,6 +225,9 @@ func (h *hello) append(b []byte) []byte {
 	if h.infersEnds {
 		flags |= infersEndsFlag
 	}
+	if h.decompresses {
+		flags |= decompressesFlag
+	}
 	if h.hasLeader {
 		flags |= hasLeaderFlag
 	}
@@ -320,6 +325,7 @@ func parseHello(b []byte) (*hello, error) {
 		h.keepsParts = b[0]&keepsPartsFlag != 0
 		h.hasLeader = b[0]&hasLeaderFlag != 0
 		h.infersEnds = b[0]&infersEndsFlag != 0
+		h.decompresses = b[0]&decompressesFlag != 0
 		b = b[1+8:]
 		if len(b) > 8 { // absent in versions without history IDs
 			encoded, _, _ := cutText(b[8:])

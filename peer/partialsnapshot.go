@@ -5,20 +5,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/base/pagecache"
+	"github.com/kvorum/kvorum/internal/base/staging"
 )
 
 const (
-	syncBytes    = 32 << 20 // bytes between two syncs, which keep the final sync short
-	confirmBytes = 1 << 20  // bytes between two confirmations
-	reportBytes  = 1 << 30  // bytes between two lines in the log
+	confirmBytes = 1 << 20 // bytes between two confirmations
+	reportBytes  = 1 << 30 // bytes between two lines in the log
 )
 
 // partialSnapshot is a snapshot that is being received. It remains when the connection breaks, so that the
@@ -29,9 +27,11 @@ type partialSnapshot struct {
 	term   uint64
 	number uint64 // transfer ID; 0 if the transfer cannot be resumed
 	began  time.Time
-	file   *os.File // nil before the first receive, and once installSnapshot owns the file
+	writer staging.Writer // nil before the first receive, and after its Finish
 	sum    *xxhash.Digest
-	bytes  int64
+	bytes  int64 // uncompressed
+
+	decompressor decompressor
 }
 
 func (p *Peers) newPartialSnapshot(m *pb.Message, number uint64) *partialSnapshot {
@@ -40,14 +40,15 @@ func (p *Peers) newPartialSnapshot(m *pb.Message, number uint64) *partialSnapsho
 	return &partialSnapshot{p: p, from: from, term: m.GetTerm(), number: number, began: time.Now(), sum: xxhash.New()}
 }
 
-// receive writes incoming chunks to the file, and delivers the snapshot once it is complete. broken
+// receive passes incoming chunks to the writer, and delivers the snapshot once it is complete. broken
 // reports that the connection failed first, so that no response can be sent.
 func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.Message) (broken bool, err error) {
 	if s.p.o.Dir == "" {
 		return false, errors.New("peer: this member receives no snapshots")
 	}
-	if s.file == nil {
-		if s.file, err = os.CreateTemp(s.p.o.Dir, snapshotPrefix+"*"+partSuffix); err != nil {
+	defer conn.keepAlive()()
+	if s.writer == nil {
+		if s.writer, err = s.p.beginSnapshot(); err != nil {
 			return false, failure("receive snapshot", err)
 		}
 	}
@@ -67,26 +68,15 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 			if err := conn.pong(payload); err != nil {
 				return true, err
 			}
-		case frameChunk:
-			if err := s.p.o.AdmitSnapshotChunk(s.bytes, int64(len(payload))); err != nil {
-				return false, failure("receive snapshot", err)
-			}
-			if _, err := s.file.Write(payload); err != nil {
-				return false, failure("receive snapshot", err)
-			}
-			s.sum.Write(payload)
+		case frameChunk, frameCompressedChunk:
 			before := s.bytes
-			s.bytes += int64(len(payload))
-			if s.bytes/syncBytes > before/syncBytes {
-				if err := conn.sendingAlive(s.file.Sync); err != nil {
-					return false, failure("sync snapshot", err)
-				}
+			if err := s.add(t, payload); err != nil {
+				return false, failure("receive snapshot", err)
 			}
 			if s.bytes/reportBytes > before/reportBytes {
 				s.p.o.Logger.Info("still receiving a snapshot", "peer-id", s.from, "bytes", s.bytes)
 			}
 			if s.bytes/confirmBytes > before/confirmBytes {
-				pagecache.StartWriteBack(s.file)
 				if err := s.confirm(conn); err != nil {
 					return true, err
 				}
@@ -95,9 +85,7 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 			if err := checkEnd(payload, s.bytes, s.sum.Sum64(), m); err != nil {
 				return false, err
 			}
-			file := s.file
-			s.file = nil
-			if err := conn.sendingAlive(func() error { return s.p.installSnapshot(ctx, file, m) }); err != nil {
+			if err := s.deliver(ctx, m); err != nil {
 				return false, failure("keep snapshot", err)
 			}
 			return false, nil
@@ -110,6 +98,36 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 	}
 }
 
+// add writes the data of a chunk.
+func (s *partialSnapshot) add(t frameType, data []byte) (err error) {
+	if t == frameCompressedChunk {
+		if data, err = s.decompressor.chunk(data); err != nil {
+			return err
+		}
+	}
+	if err := s.p.o.AdmitSnapshotChunk(s.bytes, int64(len(data))); err != nil {
+		return err
+	}
+	s.sum.Write(data)
+	s.bytes += int64(len(data))
+	_, err = s.writer.Write(data)
+	return err
+}
+
+// deliver makes a complete snapshot durable, and then passes its message on (P5).
+func (s *partialSnapshot) deliver(ctx context.Context, m *pb.Message) error {
+	writer, at := s.writer, m.GetSnapshot().GetMetadata()
+	s.writer = nil
+	if err := errors.Join(writer.Finish(staging.Position{Index: at.GetIndex(), Term: at.GetTerm()}), ctx.Err()); err != nil {
+		return err
+	}
+	var path string
+	if file, ok := writer.(*snapshotFile); ok {
+		path = file.finished
+	}
+	return s.p.o.SnapshotReceived(m, path)
+}
+
 // confirm tells the sender how many bytes have arrived. The sender can free them, and resumes from that offset.
 func (s *partialSnapshot) confirm(conn *connection) error {
 	if s.number == 0 {
@@ -118,7 +136,7 @@ func (s *partialSnapshot) confirm(conn *connection) error {
 	return conn.writeFrame(frameSnapshotPart, binary.BigEndian.AppendUint64(nil, uint64(s.bytes)))
 }
 
-// finish records the result in the metrics. After a failure, it removes the partial file.
+// finish records the result in the metrics. After a failure, it discards what was received.
 func (s *partialSnapshot) finish(err error) {
 	m := &s.p.metrics
 	m.snapshotsReceiving.With(s.from).Add(-1)
@@ -130,10 +148,10 @@ func (s *partialSnapshot) finish(err error) {
 		return
 	}
 	m.snapshotReceiveFailures.With(s.from).Inc()
-	if s.file == nil {
+	if s.writer == nil {
 		return
 	}
-	if err := errors.Join(s.file.Close(), os.Remove(s.file.Name())); err != nil {
+	if err := s.writer.Discard(); err != nil {
 		s.p.o.Logger.Warn("cannot remove an unfinished snapshot", "error", err)
 	}
 }

@@ -41,6 +41,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/metric"
 )
@@ -97,7 +98,7 @@ type Options struct {
 	WriteSnapshot func(ctx context.Context, index uint64, w io.Writer) (*pb.SnapshotMetadata, error)
 
 	// AdmitSnapshotChunk is called before a chunk of a snapshot is written, with the bytes
-	// received so far and its size. An error ends the transfer. Default: all are admitted.
+	// received so far and its size, both uncompressed. An error ends the transfer. Default: all are admitted.
 	AdmitSnapshotChunk func(received, chunk int64) error
 
 	// SnapshotReceived receives a MsgSnap whose data is durable in file. The file
@@ -268,6 +269,8 @@ type Peers struct {
 	metrics metrics
 	epoch   time.Time
 
+	beginSnapshot func() (staging.Writer, error) // immutable once Run is called
+
 	attempts atomic.Uint64
 	members  atomic.Pointer[map[uint64]*member] // copied on write under mu
 	changed  chan struct{}                      // capacity 1: added is not empty
@@ -293,6 +296,7 @@ func New(o Options) (*Peers, error) {
 		return nil, err
 	}
 	p := &Peers{o: o, metrics: newMetrics(o.Metrics), epoch: time.Now(), acceptor: newAcceptor(o), changed: make(chan struct{}, 1)}
+	p.beginSnapshot = func() (staging.Writer, error) { return createSnapshotFile(o.Dir) }
 	p.members.Store(&map[uint64]*member{})
 	p.mu.removed = map[uint64]bool{}
 	p.mu.handlers = map[string]Handler{}
@@ -447,6 +451,7 @@ func (p *Peers) hello(channel Channel, to uint64) hello {
 		cluster: p.o.Cluster, from: p.o.ID, to: to, incarnation: p.o.Incarnation,
 		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks, infersEnds: true,
 		keepsParts: p.o.SnapshotPause > 0, hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(),
+		decompresses: true,
 	}
 	for _, m := range p.mu.membership.Members {
 		if m.ID == p.o.ID {

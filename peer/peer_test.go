@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -373,11 +374,10 @@ func metadata(index uint64) *pb.SnapshotMetadata {
 	return &pb.SnapshotMetadata{Index: &index, Term: proto.Uint64(3), ConfState: &pb.ConfState{Voters: []uint64{1, 2}}}
 }
 
+// pattern returns data that cannot be compressed, so that its size is also that on the network.
 func pattern(n int) []byte {
 	b := make([]byte, n)
-	for i := range b {
-		b[i] = byte(i * i >> 7)
-	}
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
 	return b
 }
 

@@ -3,50 +3,18 @@ package peer
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"strings"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/staging"
 )
 
-const (
-	partSuffix     = ".part"
-	snapshotPrefix = "received-"
-)
-
-// SnapshotFile returns the name of a received snapshot's file in Options.Dir.
-func SnapshotFile(m *pb.SnapshotMetadata) string {
-	return fmt.Sprintf("%s%016x-%016x", snapshotPrefix, m.GetTerm(), m.GetIndex())
-}
-
-// prepareDir creates the directory for snapshots, or removes unfinished ones
-// from it.
-func prepareDir(dir string) error {
-	if dir == "" {
-		return nil
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return failure("make directory for snapshots", err)
-	}
-	files, err := os.ReadDir(dir)
-	if err != nil {
-		return failure("read directory for snapshots", err)
-	}
-	for _, f := range files {
-		if strings.HasPrefix(f.Name(), snapshotPrefix) && strings.HasSuffix(f.Name(), partSuffix) {
-			if err := os.Remove(filepath.Join(dir, f.Name())); err != nil {
-				return failure("remove unfinished snapshot", err)
-			}
-		}
-	}
-	return nil
+func init() {
+	staging.ReceiveInto = func(peers any, begin func() (staging.Writer, error)) { peers.(*Peers).beginSnapshot = begin }
 }
 
 // receiveSnapshot receives the snapshot of a connection and answers whether it
@@ -165,30 +133,24 @@ func checkEnd(payload []byte, bytes int64, sum uint64, m *pb.Message) error {
 	return nil
 }
 
-// sendingAlive runs f, which may wait for the disk, and sends alive frames
-// meanwhile.
-func (c *connection) sendingAlive(f func() error) error {
-	done := make(chan error, 1)
-	go func() { done <- f() }()
-	ticker := time.NewTicker(c.p.o.PingInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case err := <-done:
-			return err
-		case <-ticker.C:
-			c.writeFrame(frameAlive, nil) // f is completed even if the connection breaks
+// keepAlive sends alive frames until stop is called. They stand in for the pongs of a receiver that waits for its disk.
+func (c *connection) keepAlive() (stop func()) {
+	stopped := make(chan struct{})
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		ticker := time.NewTicker(c.p.o.PingInterval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-stopped:
+				return
+			case <-ticker.C:
+				c.writeFrame(frameAlive, nil) // the next read reports a broken connection
+			}
 		}
+	})
+	return func() {
+		close(stopped)
+		sender.Wait()
 	}
-}
-
-// installSnapshot makes a received snapshot durable under its final name and
-// delivers it. The name may be that of an earlier transfer, whose snapshot is not
-// restored yet, so it is not removed on an error.
-func (p *Peers) installSnapshot(ctx context.Context, file *os.File, m *pb.Message) error {
-	name := filepath.Join(p.o.Dir, SnapshotFile(m.GetSnapshot().GetMetadata()))
-	if err := errors.Join(durable.Replace(file, name, nil), ctx.Err()); err != nil {
-		return err
-	}
-	return p.o.SnapshotReceived(m, name)
 }

@@ -43,6 +43,7 @@ type transfer struct {
 	confirmed   int64          // bytes that need not be kept
 	unconfirmed [][]byte       // the chunks from confirmed to end
 	spare       [][]byte       // buffers of chunks that were confirmed
+	compressor  compressor
 
 	link      *link // nil: not connected
 	resumable bool  // the other member keeps what it has received
@@ -193,11 +194,15 @@ func (t *transfer) sendChunks(l *link) error {
 			return context.Cause(l.ctx)
 		}
 		chunk := t.unconfirmed[(l.sent-t.confirmed)/chunkBytes]
-		if err := l.conn.writeFrame(frameChunk, chunk); err != nil {
+		kind, payload := frameChunk, chunk
+		if l.conn.hello.decompresses { // an earlier version would close the connection at an unknown frame
+			kind, payload = t.compressor.frame(chunk)
+		}
+		if err := l.conn.writeFrame(kind, payload); err != nil {
 			return err
 		}
 		l.sent += int64(len(chunk))
-		l.pace(len(chunk))
+		l.pace(len(payload))
 	}
 	if !t.resumable {
 		return t.confirm(t.end)

@@ -57,13 +57,14 @@ type Options struct {
 type Machine struct {
 	// Immutable after Open and Activate.
 	options Options
+	member  MemberID
 
 	view    atomic.Pointer[View]
 	durable atomic.Uint64
+	staging stagingArea
 
 	// Owned by the caller of Apply.
 	broken error // if set, nothing is applied any more
-	member MemberID
 
 	sweeping sync.Mutex // held by Sweep, while a meter starts, and by Restore while it replaces the table
 }
@@ -158,6 +159,7 @@ func Open(o Options) (*Machine, error) {
 		}
 	}
 	m := &Machine{options: o}
+	m.staging.machine = m
 	v, err := m.load(t)
 	if err == nil {
 		err = m.checkOwner(t, v)
@@ -298,9 +300,11 @@ func (m *Machine) checkOwner(t table.Table, v *View) error {
 
 func (m *Machine) writeMember(b table.Batch) error {
 	defer b.Close()
-	b.Set(memberKey, binary.BigEndian.AppendUint64(nil, uint64(m.member)))
+	b.Set(memberKey, memberRow(m.member))
 	return b.Commit()
 }
+
+func memberRow(id MemberID) []byte { return binary.BigEndian.AppendUint64(nil, uint64(id)) }
 
 // View returns the state after the last entry that was applied. It never blocks.
 func (m *Machine) View() *View { return m.view.Load() }

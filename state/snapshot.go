@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
@@ -255,42 +254,123 @@ func frameHead(head *[frameHeadBytes]byte, number uint64, length int, crc uint32
 	binary.BigEndian.PutUint32(head[8:], c)
 }
 
-type frameReader struct {
-	r       io.Reader
-	number  uint64
-	payload bytes.Buffer
-}
-
 var errSnapshot = errors.New("damaged snapshot")
 
-// next returns the payload of the next frame. It is valid until the next call.
-func (f *frameReader) next() ([]byte, error) {
-	var head, want [frameHeadBytes]byte
-	if _, err := io.ReadFull(f.r, head[:]); err != nil {
-		return nil, fmt.Errorf("frame %d: %w", f.number, unexpectedEOF(err))
-	}
-	length, crc := binary.BigEndian.Uint32(head[0:]), binary.BigEndian.Uint32(head[4:])
-	frameHead(&want, f.number, int(length), crc)
-	if head != want {
-		return nil, fmt.Errorf("frame %d: %w", f.number, errSnapshot)
-	}
-	f.payload.Reset()
-	if n, err := io.CopyN(&f.payload, f.r, int64(length)); err != nil {
-		return nil, fmt.Errorf("frame %d, after %d bytes: %w", f.number, n, unexpectedEOF(err))
-	}
-	if crc32.Checksum(f.payload.Bytes(), castagnoli) != crc {
-		return nil, fmt.Errorf("frame %d: %w", f.number, errSnapshot)
-	}
-	f.number++
-	return f.payload.Bytes(), nil
+// snapshotParser verifies and decodes a snapshot that is written to it in pieces of any size. It keeps its state between
+// the writes, so a transfer that pauses needs no goroutine. Bytes after the last frame are ignored.
+type snapshotParser struct {
+	identity func(encoded []byte) error // called first
+	row      func(key, value []byte)    // the bytes are valid until it returns
+	endFrame func() error               // called after the rows of each frame
+
+	number  uint64 // of the current frame
+	frame   []byte // what has arrived of that frame, including its head
+	lastKey []byte
+	ended   bool
 }
 
-// unexpectedEOF replaces io.EOF: a snapshot ends with an empty frame and not before.
-func unexpectedEOF(err error) error {
-	if errors.Is(err, io.EOF) {
-		return io.ErrUnexpectedEOF
+// Write must not be called again after an error.
+func (p *snapshotParser) Write(b []byte) (int, error) {
+	rest := b
+	for len(rest) > 0 && !p.ended {
+		// The buffer grows only with the bytes that arrive, whatever length the head announces.
+		n := min(int64(len(rest)), p.missing())
+		p.frame, rest = append(p.frame, rest[:n]...), rest[n:]
+		if err := p.advance(); err != nil {
+			return len(b) - len(rest), fmt.Errorf("frame %d: %w", p.number, err)
+		}
 	}
-	return err
+	return len(b), nil
+}
+
+// missing returns how many bytes complete the head of the current frame or, after that, its payload.
+func (p *snapshotParser) missing() int64 {
+	size := int64(frameHeadBytes)
+	if len(p.frame) >= frameHeadBytes {
+		size += int64(binary.BigEndian.Uint32(p.frame))
+	}
+	return size - int64(len(p.frame))
+}
+
+// advance processes the head or the payload of the current frame, if its last byte has just arrived.
+func (p *snapshotParser) advance() error {
+	if len(p.frame) < frameHeadBytes {
+		return nil
+	}
+	head, payload := [frameHeadBytes]byte(p.frame), p.frame[frameHeadBytes:]
+	length, crc := binary.BigEndian.Uint32(head[0:]), binary.BigEndian.Uint32(head[4:])
+	if len(payload) == 0 {
+		var want [frameHeadBytes]byte
+		frameHead(&want, p.number, int(length), crc)
+		if head != want {
+			return errSnapshot
+		}
+	}
+	if p.missing() > 0 {
+		return nil
+	}
+	if crc32.Checksum(payload, castagnoli) != crc {
+		return errSnapshot
+	}
+	if err := p.parsePayload(payload); err != nil {
+		return err
+	}
+	p.number, p.frame = p.number+1, p.frame[:0]
+	return nil
+}
+
+func (p *snapshotParser) parsePayload(payload []byte) error {
+	if p.number == 0 {
+		encoded, ok := bytes.CutPrefix(payload, []byte(snapshotMagic))
+		if !ok {
+			return fmt.Errorf("not a snapshot: %w", errSnapshot)
+		}
+		p.lastKey = []byte{table.Meta - 1, 0xff}
+		return p.identity(encoded)
+	}
+	if len(payload) == 0 {
+		p.ended = true
+		return nil
+	}
+	for len(payload) > 0 {
+		key, n := cutBytes(payload)
+		if n == 0 || bytes.Compare(p.lastKey, key) >= 0 {
+			return fmt.Errorf("row after %x: %w", p.lastKey, errSnapshot)
+		}
+		p.lastKey = append(p.lastKey[:0], key...)
+		payload = payload[n:]
+		value, n := cutBytes(payload)
+		if n == 0 {
+			return fmt.Errorf("row after %x: %w", p.lastKey, errSnapshot)
+		}
+		payload = payload[n:]
+		p.row(key, value)
+	}
+	return p.endFrame()
+}
+
+// checkEnded returns an error unless the last frame has arrived.
+func (p *snapshotParser) checkEnded() error {
+	if !p.ended {
+		return fmt.Errorf("frame %d, after %d bytes: %w", p.number, len(p.frame), io.ErrUnexpectedEOF)
+	}
+	return nil
+}
+
+// readAll parses a whole snapshot.
+func (p *snapshotParser) readAll(r io.Reader) error {
+	for buf := make([]byte, 64<<10); ; {
+		n, readErr := r.Read(buf)
+		if _, err := p.Write(buf[:n]); err != nil {
+			return err
+		}
+		if p.ended || errors.Is(readErr, io.EOF) {
+			return p.checkEnded()
+		}
+		if readErr != nil {
+			return fmt.Errorf("frame %d: %w", p.number, readErr)
+		}
+	}
 }
 
 // Restore replaces the state by that of a snapshot, which must be newer. It first
@@ -301,16 +381,39 @@ func (m *Machine) Restore(r io.Reader) error {
 	if m.broken != nil {
 		return m.broken
 	}
-	old := m.View()
-	stage, err := old.core.table.Stage()
+	w, err := m.newSnapshotWriter()
 	if err != nil {
 		return fmt.Errorf("state: restore: %w", err)
 	}
-	next, err := m.stage(stage, r, old)
-	if err != nil {
-		return errors.Join(fmt.Errorf("state: restore: %w", err), stage.Discard())
+	var next *View
+	if err = w.readAll(r); err == nil {
+		err = w.complete()
 	}
+	if err == nil {
+		next, err = m.loadStage(w.stage)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("state: restore: %w", err), w.discard())
+	}
+	return m.install(w.stage, next)
+}
 
+// loadStage returns the view of a complete stage, which must be newer than the state.
+func (m *Machine) loadStage(stage table.Stage) (*View, error) {
+	old := m.View()
+	next, err := m.load(stage)
+	if err != nil {
+		return nil, err
+	}
+	if next.Index <= old.Index {
+		return nil, fmt.Errorf("the snapshot is of index %d, which is not above %d", next.Index, old.Index)
+	}
+	return next, nil
+}
+
+// install replaces the table by a stage, and publishes its view.
+func (m *Machine) install(stage table.Stage, next *View) error {
+	old := m.View()
 	m.sweeping.Lock()
 	defer m.sweeping.Unlock()
 	if err := stage.Install(); err != nil {
@@ -326,54 +429,8 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
-// stage writes a snapshot into a second table and returns its view.
-func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error) {
-	batch := stage.BulkBatch()
-	defer batch.Close()
-	// The position is written last. A disk that loses the end of Pebble's manifest leaves only the first rows, and those
-	// must not pass for a complete state.
-	var positionRow []byte
-	set := func(key, value []byte) {
-		if bytes.Equal(key, positionKey) {
-			positionRow = bytes.Clone(value)
-		} else if !m.options.Witness || isWitnessRow(key) {
-			batch.Set(key, value)
-		}
-	}
-	commitLarge := func() error {
-		if batch.Bytes() < frameBytes {
-			return nil
-		}
-		return batch.Commit()
-	}
-	if err := m.readRows(r, old, set, commitLarge); err != nil {
-		return nil, err
-	}
-	if positionRow != nil {
-		batch.Set(positionKey, positionRow)
-	}
-	if err := batch.Commit(); err != nil {
-		return nil, err
-	}
-	if m.member != 0 {
-		if err := m.writeMember(stage.Batch()); err != nil {
-			return nil, err
-		}
-	}
-	next, err := m.load(stage) // makes the rows durable, so it comes after the last of them
-	if err != nil {
-		return nil, err
-	}
-	if next.Index <= old.Index {
-		return nil, fmt.Errorf("the snapshot is of index %d, which is not above %d", next.Index, old.Index)
-	}
-	return next, nil
-}
-
 // CheckSnapshot verifies a snapshot without restoring it, and returns its index and
 // term. It returns an error if the snapshot is damaged or belongs to another cluster.
-// This has to be known before raft accepts the snapshot: afterwards, a member that
-// cannot restore it cannot continue.
 func (m *Machine) CheckSnapshot(r io.Reader) (Index, Term, error) {
 	var at position
 	var err error
@@ -382,53 +439,13 @@ func (m *Machine) CheckSnapshot(r io.Reader) (Index, Term, error) {
 			at, err = parsePosition(value)
 		}
 	}
-	readErr := m.readRows(r, m.View(), row, func() error { return err })
+	p := snapshotParser{identity: m.checkIdentity, row: row, endFrame: func() error { return err }}
+	readErr := p.readAll(r)
 	return at.index, at.term, readErr
 }
 
-// readRows reads a snapshot. It calls row for each row, and frame after the rows of
-// each frame.
-func (m *Machine) readRows(r io.Reader, old *View, row func(key, value []byte), frame func() error) error {
-	f := frameReader{r: bufio.NewReaderSize(r, 64<<10)}
-	payload, err := f.next()
-	if err != nil {
-		return err
-	}
-	encoded, ok := bytes.CutPrefix(payload, []byte(snapshotMagic))
-	if !ok {
-		return fmt.Errorf("not a snapshot: %w", errSnapshot)
-	}
-	if err := m.checkIdentity(encoded, old); err != nil {
-		return err
-	}
-	last := []byte{table.Meta - 1, 0xff}
-	for {
-		payload, err := f.next()
-		if err != nil || len(payload) == 0 {
-			return err
-		}
-		for len(payload) > 0 {
-			key, n := cutBytes(payload)
-			if n == 0 || bytes.Compare(last, key) >= 0 {
-				return fmt.Errorf("row after %x: %w", last, errSnapshot)
-			}
-			last = append(last[:0], key...)
-			payload = payload[n:]
-			value, n := cutBytes(payload)
-			if n == 0 {
-				return fmt.Errorf("row after %x: %w", last, errSnapshot)
-			}
-			payload = payload[n:]
-			row(key, value)
-		}
-		if err := frame(); err != nil {
-			return err
-		}
-	}
-}
-
 // checkIdentity returns an error if a snapshot belongs to another cluster.
-func (m *Machine) checkIdentity(encoded []byte, old *View) error {
+func (m *Machine) checkIdentity(encoded []byte) error {
 	if len(encoded) == 0 {
 		return nil // written by a state machine that was never bootstrapped
 	}
@@ -436,7 +453,7 @@ func (m *Machine) checkIdentity(encoded []byte, old *View) error {
 	if err != nil {
 		return err
 	}
-	for _, own := range []ClusterID{old.Cluster, m.options.Cluster} {
+	for _, own := range []ClusterID{m.View().Cluster, m.options.Cluster} {
 		if own != 0 && id.cluster != own {
 			return fmt.Errorf("the snapshot belongs to cluster %x, not to %x", id.cluster, own)
 		}

@@ -4,6 +4,3 @@ package pagecache
 
 // Evict does nothing on this system.
 func Evict(File, int64, int64) {}
-
-// StartWriteBack does nothing on this system.
-func StartWriteBack(File) {}

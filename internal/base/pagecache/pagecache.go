@@ -9,24 +9,3 @@ type File interface {
 	io.Reader
 	Fd() uintptr
 }
-
-// evictBytes is a multiple of the largest unit in which Linux caches a file. It evicts only whole units.
-const evictBytes = 4 << 20
-
-// ReadOnce returns a reader for a synced file that was just opened, and will not be read again. The reader evicts what
-// it has read, so a copy of the file reuses that memory instead of displacing other data.
-func ReadOnce(f File) io.Reader { return &evictingReader{file: f} }
-
-type evictingReader struct {
-	file          File
-	read, evicted int64
-}
-
-func (r *evictingReader) Read(p []byte) (int, error) {
-	n, err := r.file.Read(p)
-	r.read += int64(n)
-	for ; r.evicted+evictBytes <= r.read; r.evicted += evictBytes {
-		Evict(r.file, r.evicted, r.evicted+evictBytes)
-	}
-	return n, err
-}

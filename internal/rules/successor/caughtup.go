@@ -19,18 +19,17 @@ func (c *Commits) Tick(commit uint64, electionTicks int) {
 func (c Commits) CaughtUp(match uint64) bool { return match > 0 && len(c) > 0 && match >= c[0] }
 
 // Learner is the position of a learner in the log of its leader. A learner that is caught up may always be promoted.
-// So may one that lacks only a few entries: it need not take over at once.
 type Learner struct {
 	CaughtUp bool
 	Match    uint64 // the last entry that the learner has synced
 	Commit   uint64 // the last entry that the leader has committed
 }
 
-// spareLagMax is how many entries a spare that is not caught up may lack.
-const spareLagMax = 1000
-
 // ReadyOnRequest reports whether a client may promote the learner. As in etcd, 90 % of the log suffice.
 func (l Learner) ReadyOnRequest() bool { return l.CaughtUp || l.Match >= l.Commit-l.Commit/10 }
 
-// ReadyAsSpare reports whether the autopilot may promote the learner.
-func (l Learner) ReadyAsSpare() bool { return l.CaughtUp || l.Match+spareLagMax >= l.Commit }
+// ReadyAutomatically reports whether the learner may be promoted without an operator: as a spare, or after it has joined.
+//
+// A new voter may be needed for the next quorum, and writes then wait until it has caught up. Neither a share of the log nor
+// a number of entries bounds that wait: a tenth of an old log is days of writes, and an entry may hold megabytes.
+func (l Learner) ReadyAutomatically() bool { return l.CaughtUp }

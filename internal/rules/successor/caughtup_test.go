@@ -20,17 +20,17 @@ func TestCommits_AllowALagOfOneElectionTimeout(t *testing.T) {
 
 func TestLearner_Ready(t *testing.T) {
 	for _, test := range []struct {
-		learner            Learner
-		onRequest, asSpare bool
+		learner                  Learner
+		onRequest, automatically bool
 	}{
 		{Learner{CaughtUp: true, Match: 1, Commit: 5000}, true, true},
 		{Learner{Match: 90_000, Commit: 100_000}, true, false},
 		{Learner{Match: 89_999, Commit: 100_000}, false, false},
-		{Learner{Match: 1000, Commit: 2000}, false, true},
-		{Learner{Match: 999, Commit: 2000}, false, false},
+		{Learner{Match: 1000, Commit: 2000}, false, false},
+		{Learner{Match: 0, Commit: 5}, false, false}, // it still waits for the data of a restored cluster
 	} {
-		if l := test.learner; l.ReadyOnRequest() != test.onRequest || l.ReadyAsSpare() != test.asSpare {
-			t.Errorf("%+v: on request %v, as a spare %v", l, l.ReadyOnRequest(), l.ReadyAsSpare())
+		if l := test.learner; l.ReadyOnRequest() != test.onRequest || l.ReadyAutomatically() != test.automatically {
+			t.Errorf("%+v: on request %v, automatically %v", l, l.ReadyOnRequest(), l.ReadyAutomatically())
 		}
 	}
 }

@@ -20,6 +20,11 @@ type OnDisk interface {
 	// crash has left. It must not run concurrently with other methods.
 	Activate() error
 
+	// RecoverStages examines the other tables that an earlier process has left beside a read-only table. For each one that
+	// is wanted and intact, it calls found before it examines the next, and makes Activate keep it. The error says why
+	// others could not be read.
+	RecoverStages(wanted func(Reader) (bool, error), found func(Sealed)) error
+
 	// Files returns the files of rows.
 	Files() ([]File, error)
 
@@ -94,7 +99,8 @@ func (t *disk) Activate() error {
 		t.mu.closed = true // there is no database left to close
 		return errors.Join(err, t.files.close())
 	}
-	if err := removeFolders(t.opts, func(folder string) bool { return folder != t.name }); err != nil {
+	unused := func(folder string) bool { return folder != t.name && !slices.Contains(t.recovered, folder) }
+	if err := removeFolders(t.opts, unused); err != nil {
 		return err
 	}
 	for path, b := range t.heads.unwritten {

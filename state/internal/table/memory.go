@@ -248,3 +248,17 @@ func (s *memoryStage) Install() error {
 }
 
 func (s *memoryStage) Discard() error { return s.Close() }
+
+// Seal keeps the stage in memory, so it does not survive Crash.
+func (s *memoryStage) Seal() (Sealed, error) { return sealedMemory{s.Memory}, nil }
+
+// base returns the table itself, also for a stage that embeds it.
+func (m *Memory) base() *Memory { return m }
+
+type sealedMemory struct{ rows *Memory }
+
+func (s sealedMemory) Open(current Table) (Stage, error) {
+	return &memoryStage{Memory: s.rows, old: current.(interface{ base() *Memory }).base()}, nil
+}
+
+func (s sealedMemory) Remove() error { return s.rows.Close() }

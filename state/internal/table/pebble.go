@@ -51,6 +51,8 @@ type Options struct {
 	// Damaged is called when a file of rows cannot be read. The read fails too. It must not
 	// block. Default: corruption is passed to Broken.
 	Damaged func(error)
+
+	lastFolder *atomic.Int64 // number of the newest stage; shared by a table and its successors
 }
 
 // disk is a table on Pebble.
@@ -67,7 +69,8 @@ type disk struct {
 	flushing  runningFlush
 	deletions deletions
 
-	opened map[uint64]bool // numbers of files; owned by the caller of KeepOpen
+	opened    map[uint64]bool // numbers of files; owned by the caller of KeepOpen
+	recovered []string        // folders of stages that Activate must keep
 
 	changed atomic.Bool // rows were committed since ScanHeads last flushed
 
@@ -113,6 +116,7 @@ const (
 // The rows are in a folder below o.Dir. A marker file contains the name of the current folder,
 // so that a table can be replaced atomically.
 func Open(o Options) (Table, error) {
+	o.lastFolder = new(atomic.Int64)
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
@@ -565,62 +569,3 @@ func (b *diskBatch) Commit() error {
 }
 
 func (b *diskBatch) Close() { _ = b.b.Close() } // its changes were committed or are not needed
-
-// Stage creates an empty table in the next folder.
-func (t *disk) Stage() (Stage, error) {
-	var number int
-	if _, err := fmt.Sscanf(t.name, folderPrefix+"%d", &number); err != nil {
-		return nil, fmt.Errorf("table: folder %q: %w", t.name, err)
-	}
-	next := fmt.Sprintf(folderPrefix+"%06d", number+1)
-	if err := removeFolders(t.opts, func(folder string) bool { return folder == next }); err != nil {
-		return nil, err
-	}
-	staged, err := openFolder(t.opts, next)
-	if err != nil {
-		return nil, err
-	}
-	return &diskStage{disk: staged, old: t}, nil
-}
-
-type diskStage struct {
-	*disk
-	old *disk
-}
-
-func (s *diskStage) Install() error {
-	if s.changed.Load() {
-		if err := s.Flush(); err != nil {
-			return err
-		}
-	}
-	marker, _, err := atomicfs.LocateMarker(s.opts.FS, s.opts.Dir, markerName)
-	if err != nil {
-		return fmt.Errorf("table: read marker: %w", err)
-	}
-	defer marker.Close()
-	if err := marker.Move(s.name); err != nil {
-		return fmt.Errorf("table: write marker: %w", err)
-	}
-	s.old.retire()
-	return nil
-}
-
-func (s *diskStage) Discard() error {
-	s.retire()
-	return s.Close()
-}
-
-// RemoveStage removes the stage that a crash has left in the directory of a closed table, and reports whether there
-// was one.
-func RemoveStage(fs FS, dir string) (found bool, err error) {
-	current, err := atomicfs.ReadMarker(fs, dir, markerName)
-	if err != nil || current == "" {
-		return false, err
-	}
-	err = removeFolders(Options{FS: fs, Dir: dir}, func(folder string) bool {
-		found = found || folder > current
-		return folder > current
-	})
-	return found, err
-}

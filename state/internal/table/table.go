@@ -74,7 +74,7 @@ type Table interface {
 	// DiskBytes returns the size of the table on disk.
 	DiskBytes() int64
 
-	// Stage returns an empty table that can replace this one.
+	// Stage returns an empty table that can replace this one. Several stages may exist, but calls must not be concurrent.
 	Stage() (Stage, error)
 
 	// Close closes the table without flushing it. If calls are in progress or snapshots
@@ -127,6 +127,18 @@ type Stage interface {
 
 	// Discard deletes a stage that was not installed.
 	Discard() error
+
+	// Seal makes the stage durable and closes it, for a later installation. After an error, the stage is discarded.
+	Seal() (Sealed, error)
+}
+
+// Sealed is a stage that is durable and closed. Only one of its methods may be called.
+type Sealed interface {
+	// Open returns the stage as a replacement of current, which may be a successor of the table that has created it.
+	Open(current Table) (Stage, error)
+
+	// Remove deletes the stage.
+	Remove() error
 }
 
 // The first byte of a key says what its row contains.

@@ -1,0 +1,62 @@
+// Package staging connects the transport of snapshots to the state machine, so that a member builds its new table while
+// the snapshot arrives. Packages peer and state must not import each other, and cannot gain exported names, so they meet
+// here.
+package staging
+
+import (
+	"errors"
+	"io"
+)
+
+// These functions are set when their packages are initialized.
+var (
+	// AreaOf returns the Area of a *state.Machine.
+	AreaOf func(machine any) Area
+
+	// ReceiveInto makes a *peer.Peers pass each incoming snapshot to a Writer from begin, instead of storing it in a file.
+	// Options.SnapshotReceived then gets no file name. It must be called before Run.
+	ReceiveInto func(peers any, begin func() (Writer, error))
+)
+
+// Position is the last log entry that a snapshot contains.
+type Position struct{ Index, Term uint64 }
+
+// A Writer receives the bytes of one snapshot, in order. Its methods may wait for the disk, and must not be called
+// concurrently. The last call must be either Finish or Discard.
+type Writer interface {
+	io.Writer
+
+	// Finish makes the snapshot durable, provided that it is complete and of this position. After an error, the snapshot
+	// is discarded.
+	Finish(Position) error
+
+	// Discard removes what was written.
+	Discard() error
+}
+
+// ErrNotStaged means that an Area has no snapshot of a position.
+var ErrNotStaged = errors.New("no such snapshot was received")
+
+// An Area holds the snapshots that a state machine has received and not installed. Each is a complete table beside the
+// current one. The methods are safe for concurrent use, except as noted.
+type Area interface {
+	// Begin starts to receive a snapshot. It may run concurrently with Apply, and so may the Writer.
+	Begin() (Writer, error)
+
+	// Staged returns the positions of the finished snapshots, in ascending order.
+	Staged() []Position
+
+	// Receiving reports whether a Writer is open.
+	Receiving() bool
+
+	// Install replaces the state by a finished snapshot. Like Restore, it must not run concurrently with Apply.
+	Install(Position) error
+
+	// Drop removes the finished snapshots up to an index.
+	Drop(upTo uint64) error
+
+	// Recover finds the snapshots that an earlier process has finished, if they are intact and newer than the state. It
+	// changes no file, and must precede Activate, which removes all others. An error explains why some tables were
+	// skipped, which is normal after a crash.
+	Recover() error
+}

@@ -1,0 +1,57 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/kvorum/kvorum/state/internal/table"
+)
+
+// parseInPieces describes what a parser finds in a snapshot that arrives in pieces of a size.
+func parseInPieces(t *testing.T, snapshot []byte, size int) string {
+	var found bytes.Buffer
+	var last []byte
+	p := snapshotParser{
+		identity: func([]byte) error { return nil },
+		endFrame: func() error { return nil },
+		row: func(key, value []byte) {
+			if bytes.Compare(last, key) >= 0 {
+				t.Fatalf("row %x after %x", key, last)
+			}
+			last = bytes.Clone(key)
+			fmt.Fprintf(&found, "%x=%x ", key, value)
+		},
+	}
+	for piece := range slices.Chunk(snapshot, size) {
+		if _, err := p.Write(piece); err != nil {
+			return fmt.Sprint(&found, err)
+		}
+	}
+	return fmt.Sprint(&found, p.checkEnded())
+}
+
+// The input is parsed as a snapshot, and as the payload of a frame, which a fuzzer cannot give valid checksums.
+func FuzzSnapshotParser(f *testing.F) {
+	framed := func(rows []byte) []byte {
+		var snapshot bytes.Buffer
+		w := frameWriter{w: &snapshot}
+		for _, payload := range [][]byte{[]byte(snapshotMagic), rows, nil} {
+			w.payload = append(w.payload, payload...)
+			_ = w.flush() // a Buffer does not fail
+		}
+		return snapshot.Bytes()
+	}
+	rows := []byte{1, table.Meta, 2, 'a', 'b', 2, table.History, 1, 0}
+	f.Add(rows, uint8(0))
+	f.Add(framed(rows), uint8(6))
+	f.Fuzz(func(t *testing.T, input []byte, size uint8) {
+		for _, snapshot := range [][]byte{input, framed(input)} {
+			whole, pieces := parseInPieces(t, snapshot, len(snapshot)+1), parseInPieces(t, snapshot, int(size)+1)
+			if whole != pieces {
+				t.Errorf("at once: %s\nin pieces: %s", whole, pieces)
+			}
+		}
+	})
+}
