@@ -196,7 +196,13 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut, writes int) {
 	t := c.t
 	t.Helper()
 	leader, revive := c.leader(), c.killed(away)
-	c.put(300, 10_000)
+	for i := range 300 { // The values can be compressed, but remain large enough for all cuts.
+		value := make([]byte, 10_000)
+		_, _ = rand.NewChaCha8([32]byte{byte(i), byte(i >> 8)}).Read(value[:7000])
+		if err := insist(t, func() error { _, err := c.c.Put(t.Context(), fmt.Sprint("key", i), string(value)); return err }); err != nil {
+			t.Fatal(err)
+		}
+	}
 	c.network.TruncateSnapshots(cut)
 	revive()
 	for i := range writes {
@@ -215,6 +221,7 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut, writes int) {
 	if left, err := os.ReadDir(receivedDir(away)); err != nil || len(left) > 0 {
 		t.Errorf("left of the snapshots: %v, %v", left, err)
 	}
+	c.await("the removal of all other tables", func() bool { return len(tablesOf(away)) == 1 })
 }
 
 func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
@@ -231,6 +238,12 @@ func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
 }
 
 func receivedDir(m *clusterMember) string { return filepath.Join(m.dir, "received") }
+
+// tablesOf returns the folders of a member's table and of its received snapshots, the oldest first.
+func tablesOf(m *clusterMember) []string {
+	names, _ := filepath.Glob(filepath.Join(m.dir, "table", "table-*")) // the pattern is valid
+	return names
+}
 
 // TestPeerPort_SurvivesGarbage sends invalid input to the peer ports.
 func TestPeerPort_SurvivesGarbage(t *testing.T) {

@@ -111,7 +111,7 @@ func TestHeavyWrites_BoundTheLogAndTheWatchQueue(t *testing.T) {
 	wantWritten(t, c, all)
 }
 
-// The directory is that of a member which crashed after its log had recorded a received snapshot.
+// The directory is that of a member of 0.7.0 which crashed after its log had recorded a received snapshot.
 func TestStart_RestoresAnInterruptedSnapshot(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

@@ -247,29 +247,26 @@ func TestSmallDisk_FollowerCatchesUpWithTwoCopies(t *testing.T) {
 	fallBehind()
 	c.awaitLog(m, "received snapshot")
 
-	// The member is killed during the restore, when it has consumed a part of the snapshot.
-	tables := func() []string {
-		names, _ := filepath.Glob(filepath.Join(m.dir, "table", "table-*"))
-		return names
-	}
-	c.await("a kill during the restore", func() bool {
+	// The member is killed while it builds the new table. It starts with the old one, and has room for another attempt.
+	c.await("a kill during the transfer", func() bool {
 		fallBehind()
-		old := tables()[0]
+		old := tablesOf(m)[0]
 		for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
-			now := tables()
+			now := tablesOf(m)
 			newest := now[len(now)-1]
-			if files, _ := filepath.Glob(filepath.Join(newest, "*.sst")); newest != old && len(files) > 2 {
+			if files, _ := filepath.Glob(filepath.Join(newest, "*.sst")); newest != old && len(files) > 0 {
 				break
 			}
 		}
 		c.kill(m)
+		interrupted := len(tablesOf(m)) > 1
 		c.start(m, "new")
 		m.ready(t, m.client)
-		return strings.Contains(m.output.String(), "after an interrupted snapshot")
+		return interrupted
 	})
 	c.wantEqual()
-	if _, err := os.Stat(filepath.Join(m.dir, "table.damaged")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the outdated table remains: %v", err)
+	if _, err := os.Stat(filepath.Join(m.dir, "table.damaged")); !errors.Is(err, fs.ErrNotExist) || strings.Contains(m.output.String(), "repaired") {
+		t.Errorf("the member has needed a repair: %v", err)
 	}
 
 	// A repair that does not fit names the space, and a remedy that works.

@@ -5,14 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
@@ -26,7 +30,7 @@ import (
 
 // engine is the storage engine of a member.
 type engine struct {
-	disk    *disk       // has the received snapshots, and the table if the member uses Pebble
+	disk    *disk       // has the table if the member uses Pebble, and the received snapshots
 	suspect bool        // the next start verifies all files
 	failed  atomic.Bool // the process has found damage, possibly on one of Pebble's goroutines
 }
@@ -114,7 +118,7 @@ func (m *member) engineDamaged(err error) error {
 // activate does what Member.activate does in package member.
 func (m *member) activate(log replica.LogSummary) error {
 	if log.Mark.Index > uint64(m.state.View().Index) {
-		if err := m.checkReceived(log.Mark.Index); err != nil {
+		if err := m.findReceived(staging.Position{Index: log.Mark.Index, Term: log.Mark.Term}); err != nil {
 			return m.engineDamaged(err)
 		}
 	}
@@ -299,35 +303,68 @@ func (w *world) damageAllEngines() {
 
 func receivedFile(index uint64) string { return fmt.Sprint(receivedDir, "/", index) }
 
-// storeReceived writes a snapshot from the leader to a file, and reports whether that passes its check. If disks lie, the
-// file is often damaged: before the check on any member, or afterwards if the member can be repaired.
-func (m *member) storeReceived(index uint64, data []byte) bool {
+// storeReceived stores a snapshot from the leader, and reports whether it passes its check. If disks lie, the snapshot is
+// often damaged: before the check on any member, or afterwards if the member can be repaired.
+func (m *member) storeReceived(metadata *raftpb.SnapshotMetadata, data []byte) bool {
 	w, d := m.w, m.engine.disk
+	at := staging.Position{Index: metadata.GetIndex(), Term: metadata.GetTerm()}
 	lying := w.nemesis.lying && (!w.nemesis.over || w.nemesis.final)
 	garbled := lying && w.fate.IntN(3) == 0
 	if garbled {
 		data = garble(w.fate, data)
 	}
-	f, err := d.Create(receivedFile(index), vfs.WriteCategoryUnspecified)
-	if err == nil {
-		_, err = f.Write(data)
+	store := m.storeFile // A stage in memory would not survive a crash.
+	if m.usesPebble() {
+		store = m.stage
 	}
-	if err != nil || f.Sync() != nil {
-		w.fail("%v cannot store a snapshot: %v", m, err)
-	}
-	if err := m.checkReceived(index); err != nil {
+	before := maps.Clone(d.names)
+	if err := store(at, data); err != nil {
 		if !garbled {
 			m.readFailed("the check of a snapshot", err)
 		}
 		w.mark("damaged snapshot rejected")
-		_ = d.Remove(receivedFile(index))
 		return false
 	}
-	if lying && m.usesPebble() && w.nemesis.canLoseEngine(m) && w.fate.IntN(2) == 0 {
-		d.lieAt(lies[w.fate.IntN(len(lies))], d.names[receivedFile(index)], w.fate.IntN(len(data)))
+	synctest.Wait()
+	added := slices.DeleteFunc(slices.Sorted(maps.Keys(d.names)), func(name string) bool {
+		return before[name] != nil || !strings.HasSuffix(name, ".sst") || len(d.names[name].data) == 0
+	})
+	if lying && len(added) > 0 && w.nemesis.canLoseEngine(m) && w.fate.IntN(2) == 0 {
+		file := d.names[added[w.fate.IntN(len(added))]]
+		d.lieAt(lies[w.fate.IntN(len(lies))], file, w.fate.IntN(len(file.data)))
 		w.after(w.nemesis.duration(4), func() { w.nemesis.kill(m, true) })
 	}
 	return true
+}
+
+// stage builds a table from a snapshot, as package peer does with the chunks that arrive.
+func (m *member) stage(at staging.Position, data []byte) error {
+	writer, err := staging.AreaOf(m.state).Begin()
+	if err != nil {
+		return err
+	}
+	for chunk := range slices.Chunk(data, 1000) {
+		if _, err := writer.Write(chunk); err != nil {
+			return errors.Join(err, writer.Discard())
+		}
+	}
+	return writer.Finish(at)
+}
+
+// storeFile writes a snapshot to a file, and keeps that if it passes its check.
+func (m *member) storeFile(at staging.Position, data []byte) error {
+	d := m.engine.disk
+	f, err := d.Create(receivedFile(at.Index), vfs.WriteCategoryUnspecified)
+	if err == nil {
+		_, err = f.Write(data)
+	}
+	if err != nil || f.Sync() != nil {
+		m.w.fail("%v cannot store a snapshot: %v", m, err)
+	}
+	if err = m.checkFile(at.Index); err != nil {
+		_ = d.Remove(receivedFile(at.Index))
+	}
+	return err
 }
 
 // garble returns a copy of a file with a flipped bit, a lost sector or a misdirected one.
@@ -346,8 +383,20 @@ func garble(rng *rand.Rand, file []byte) []byte {
 	return garbled
 }
 
-// checkReceived does what receivedSnapshots.check does in package member.
-func (m *member) checkReceived(index uint64) error {
+// findReceived does what receivedSnapshots.find does in package member.
+func (m *member) findReceived(at staging.Position) error {
+	if !m.usesPebble() {
+		return m.checkFile(at.Index)
+	}
+	area := staging.AreaOf(m.state)
+	if skipped := area.Recover(); !slices.Contains(area.Staged(), at) {
+		return errors.Join(staging.ErrNotStaged, skipped)
+	}
+	m.w.mark("staged snapshot recovered")
+	return nil
+}
+
+func (m *member) checkFile(index uint64) error {
 	f, err := m.engine.disk.Open(receivedFile(index))
 	if err != nil {
 		return err
@@ -360,8 +409,14 @@ func (m *member) checkReceived(index uint64) error {
 }
 
 // restoreReceived restores a snapshot, and removes all that are no newer.
-func (m *member) restoreReceived(index uint64) error {
+func (m *member) restoreReceived(index, term uint64) error {
 	d := m.engine.disk
+	if area := staging.AreaOf(m.state); m.usesPebble() {
+		if err := area.Install(staging.Position{Index: index, Term: term}); err != nil {
+			return m.engineDamaged(err)
+		}
+		return area.Drop(index)
+	}
 	f, err := d.Open(receivedFile(index))
 	if err == nil {
 		err = m.state.Restore(f)
@@ -383,6 +438,9 @@ func (m *member) received() (indexes []uint64) {
 	for _, name := range names {
 		index, _ := strconv.ParseUint(name, 10, 64)
 		indexes = append(indexes, index)
+	}
+	for _, at := range staging.AreaOf(m.state).Staged() {
+		indexes = append(indexes, at.Index)
 	}
 	return indexes
 }

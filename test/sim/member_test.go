@@ -676,7 +676,7 @@ func (a machine) Restore(at replica.Mark) error {
 		return errDisk
 	}
 	before := m.state.View()
-	if err := m.restoreReceived(at.Index); err != nil {
+	if err := m.restoreReceived(at.Index, at.Term); err != nil {
 		return err
 	}
 	if !m.state.View().SameUsers(before) {

@@ -179,7 +179,7 @@ func (n *network) transfer(m *member, msg *pb.Message, data []byte, left int, fa
 			fail()
 		case left > piece:
 			n.transfer(m, msg, data, left-piece, fail)
-		case !to.storeReceived(msg.GetSnapshot().GetMetadata().GetIndex(), data):
+		case !to.storeReceived(msg.GetSnapshot().GetMetadata(), data):
 			fail()
 		default:
 			to.receive(msg)

@@ -46,7 +46,7 @@ func (m *member) health(context.Context) (all []leader.MemberHealth) {
 			h.Name = o.String()
 		}
 		h.Answers = slices.ContainsFunc(w.membership(), func(via *member) bool { return (via == m || m.reaches(via)) && via.reaches(o) })
-		h.CaughtUp = slices.ContainsFunc(status.Progress, func(p replica.Progress) bool { return p.ID == o.id && learnerPosition(status, p).ReadyAsSpare() })
+		h.CaughtUp = slices.ContainsFunc(status.Progress, func(p replica.Progress) bool { return p.ID == o.id && learnerPosition(status, p).ReadyAutomatically() })
 		all = append(all, h)
 	}
 	return all
