@@ -627,6 +627,7 @@ var mutants = []mutant{
 		edits: []string{
 			`if next.Index <= old.Index {`,
 			`if old.Index > 0 {
+				batch := stage.Batch()
 				batch.Set(positionKey, position{old.Index, old.Term, old.Revision, old.Compacted, old.Checksum}.append(nil))
 				_ = batch.Commit()
 			}
@@ -1403,7 +1404,7 @@ var mutants = []mutant{
 		like: "a damaged value spreads to another member",
 		file: "state/snapshot.go",
 		edits: []string{
-			`if crc32.Checksum(f.payload.Bytes(), castagnoli) != crc {`,
+			`if crc32.Checksum(payload, castagnoli) != crc {`,
 			`if false {`,
 		},
 		foundBy: []suite{lyingDiskSimulation},
