@@ -34,7 +34,7 @@ const formatVersion = 4
 //	synced          how far the log was synced
 //	table/          the state: keys, leases, members
 //	table.damaged/  the table that the last repair has replaced
-//	received/       snapshots from other members, until they are restored
+//	received/       snapshots that an earlier version has received and not restored
 //	reserve         space for a start on a full disk
 //	audit.log       the audit log, if it is enabled and has no other place
 //	snap            marks etcd's layout: see datadir.Find
