@@ -325,11 +325,14 @@ func (m *member) storeReceived(metadata *raftpb.SnapshotMetadata, data []byte) b
 		w.mark("damaged snapshot rejected")
 		return false
 	}
+	if !lying || !m.usesPebble() {
+		return true
+	}
 	synctest.Wait()
 	added := slices.DeleteFunc(slices.Sorted(maps.Keys(d.names)), func(name string) bool {
 		return before[name] != nil || !strings.HasSuffix(name, ".sst") || len(d.names[name].data) == 0
 	})
-	if lying && len(added) > 0 && w.nemesis.canLoseEngine(m) && w.fate.IntN(2) == 0 {
+	if len(added) > 0 && w.nemesis.canLoseEngine(m) && w.fate.IntN(2) == 0 {
 		file := d.names[added[w.fate.IntN(len(added))]]
 		d.lieAt(lies[w.fate.IntN(len(lies))], file, w.fate.IntN(len(file.data)))
 		w.after(w.nemesis.duration(4), func() { w.nemesis.kill(m, true) })
