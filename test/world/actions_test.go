@@ -159,16 +159,6 @@ func breakMember(w *world, target string, _ time.Duration) {
 
 func release(w *world, kind string, length time.Duration) { w.rollOut(w.newName(kind), length) }
 
-func compact(w *world, _ string, _ time.Duration) {
-	w.compactions.Add(1)
-	defer w.compactions.Add(1)
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-	defer cancel()
-	if r, err := w.observer.Get(ctx, keysPrefix); err == nil {
-		w.operate(rootUser, "", "compaction %d", r.Header.Revision)
-	}
-}
-
 // exhaustQuota gives a prefix of the shop a quota that it has already exceeded.
 func exhaustQuota(w *world, prefix string, length time.Duration) {
 	w.insist("", "quota set %s --bytes 1", prefix)

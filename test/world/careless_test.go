@@ -2,7 +2,6 @@ package world
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -26,7 +25,7 @@ func (w *world) runCareless(_ string, length time.Duration) {
 		defer c.Close()
 		running, stop := context.WithTimeout(p.ctx, min(length, 3*recoveryTime))
 		defer stop()
-		own := "/" + carelessName + "/"
+		own, s := "/"+carelessName+"/", p.newSession(carelessName, newClientProtocol(c))
 		w.repeat(running, 100*time.Millisecond, func(random *rand.Rand) {
 			if w.unprotected.Load() {
 				return
@@ -40,31 +39,29 @@ func (w *world) runCareless(_ string, length time.Duration) {
 			if random.IntN(10) == 0 {
 				c.Watch(running, own, clientv3.WithPrefix())
 			}
-			w.broken(separateTeams, trespass(ctx, c, random))
+			s.visit(ctx, 1, func() {
+				s.send(ctx, 2, 2)
+				w.broken(separateTeams, trespass(ctx, c, random))
+			})
 		})
 		return nil
 	})
 }
 
-// trespass makes one request for something that the shop owns, and returns an error if it succeeds.
+// trespass makes one request for something that the shop owns, and returns an error if it succeeds. The model covers only
+// the generated keys, so these are the requests for the rest.
 func trespass(ctx context.Context, c *client.Client, random *rand.Rand) error {
 	type attempt struct {
 		what string
 		try  func() (any, error)
 	}
 	a := pick(random, []attempt{
-		{"read the keys", func() (any, error) { return c.Get(ctx, keysPrefix, clientv3.WithPrefix()) }},
+		{"read the folder", func() (any, error) { return c.Get(ctx, folderPrefix, clientv3.WithPrefix()) }},
 		{"delete all keys", func() (any, error) { return c.Delete(ctx, "/", clientv3.WithPrefix()) }},
 		{"edit the folder", func() (any, error) { return c.Put(ctx, folderPrefix+"version", "") }},
 		{"add a job", func() (any, error) { return c.Enqueue(ctx, queueName, nil, nil) }},
 		{"take the lock", func() (any, error) { return c.Lock(ctx, lockName, nil) }},
 		{"list the instances", func() (any, error) { return c.Resolve(ctx, serviceName) }},
-		{"watch the keys", func() (any, error) {
-			if r := <-c.Watch(ctx, keysPrefix, clientv3.WithPrefix()); len(r.Events) > 0 {
-				return r, nil
-			}
-			return nil, errors.New("no events")
-		}},
 	})
 	if _, err := a.try(); err == nil {
 		return fmt.Errorf("the careless team could %s of the shop", a.what)

@@ -43,7 +43,7 @@ func (w *world) runMember(p *process) error {
 		"--name=" + p.name, "--data-dir=" + p.dataDir(),
 		"--listen-client-urls=" + p.url(clientPort), "--advertise-client-urls=" + p.url(clientPort),
 		"--listen-peer-urls=" + p.url(peerPort),
-		"--auto-compaction-retention=5m", "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
+		fmt.Sprint("--auto-compaction-retention=", retention), "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
 		"--snapshot-count=500", "--snapshot-catchup-entries=100", // so that a member soon needs a snapshot
 	}
 	flags = append(flags, w.followFlags(p)...)

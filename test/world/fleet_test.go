@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -98,8 +99,8 @@ func (p *poller) use(content polled) {
 		return
 	}
 	var failure error
-	next := settings{Version: content.Keys["version"], Edit: content.Keys["edit"]}
-	if loaded := p.service.loaded.Load(); loaded == nil || *loaded != next {
+	next := settings(content.Keys)
+	if loaded := p.service.loaded.Load(); loaded == nil || !maps.Equal(*loaded, next) {
 		failure = p.service.load(next)
 	}
 	if failure == nil {

@@ -19,9 +19,9 @@ import (
 type guarantee int
 
 const (
-	linearizableKeys   guarantee = iota + 1 // history.checkLinearizable
-	writesOnce                              // history.checkWritesOnce
-	completeWatches                         // history.checkWatches
+	linearizableKeys   guarantee = iota + 1 // world.checkHistory
+	writesOnce                              // world.checkHistory
+	completeWatches                         // world.checkHistory, session.endWatch
 	oneLockHolder                           // lockHolders.acquired
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
@@ -29,7 +29,7 @@ const (
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery
 	containedReleases                       // releases.reached, override, world.checkSubfolder
-	separateTeams                           // trespass, world.checkQuota
+	separateTeams                           // world.checkHistory, trespass, world.checkQuota
 	boundedGrowth                           // world.checkGrowth
 )
 
@@ -90,9 +90,7 @@ func (w *world) checkEnd() {
 	w.await(boundedGrowth, cleanupTime, w.checkGrowth)
 	time.Sleep(time.Duration(w.calmSince.Load()) + recoveryTime - w.now())
 	runRoutine(w, routineNames[w.Seed%uint64(len(routineNames))], 0)
-	w.broken(writesOnce, w.history.checkWritesOnce())
-	w.broken(linearizableKeys, w.history.checkLinearizable())
-	w.broken(completeWatches, w.history.checkWatches())
+	w.checkHistory()
 	w.broken(jobsOnce, w.jobs.checkOnce())
 }
 

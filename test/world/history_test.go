@@ -1,266 +1,281 @@
 package world
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/test/linear"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/test/internal/model"
 )
 
-// history is what the programs have done with the shared keys, and seen of them. Each write has a unique value.
+// The keys of generated requests are below these prefixes and keysPrefix.
+const (
+	publicPrefix       = "/shop/public/" // the other team may read it
+	inboxPrefix        = "/shop/inbox/"  // the other team may write it
+	carelessKeysPrefix = "/" + carelessName + "/keys/"
+)
+
+// retention is that of the members' automatic compaction.
+const retention = 5 * time.Minute
+
+// accessOf returns the permissions that provision and shareKeys give to a user.
+func (w *world) accessOf(user string) model.Access {
+	own := "/" + user + "/"
+	switch {
+	case user == rootUser || !w.has(withPasswords):
+		return model.Access{Root: true}
+	case user == carelessName:
+		return model.Access{Read: []string{own, publicPrefix}, Write: []string{own, inboxPrefix}}
+	}
+	return model.Access{Read: []string{own}, Write: []string{own}}
+}
+
+func (w *world) shareKeys() {
+	w.insist("", "role grant-permission %s read --prefix %s", carelessName, publicPrefix)
+	w.insist("", "role grant-permission %s write --prefix %s", carelessName, inboxPrefix)
+}
+
+// history is what clients have done with the generated keys, and seen of them.
 type history struct {
-	mu         sync.Mutex
-	operations []linear.Operation
-	watches    []*watchRecord
-	staleUntil time.Duration // reads that begin earlier may reach a superseded cluster
+	mu          sync.Mutex
+	generations []*generation
+	superseded  bool
 }
 
-type watchRecord struct {
-	program string
-	from    int64 // the first revision that was requested
-	events  []event
+// A generation is a set of keys, and their ledger. The next one begins with unused keys whenever the store may have lost
+// writes, or a compaction has overtaken the recording.
+type generation struct {
+	*model.Ledger
+	w     *world
+	epoch int64
 }
 
-type event struct {
-	revision int64
-	value    string
+// epoch changes when the store may lose writes, which is at the end of an odd era.
+func (w *world) epoch() int64 { return w.era.Load() / 2 }
+
+// isCurrent closes the ledger once the epoch has changed. It must be called before the ledger gets anything from the store.
+func (g *generation) isCurrent() bool {
+	if g.w.epoch() != g.epoch {
+		g.Close()
+	}
+	return g.w.epoch() == g.epoch
 }
 
-func (h *history) add(o linear.Operation) {
+func (h *history) all() []*generation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if o.Call < h.staleUntil && o.Kind != linear.Put && !o.Done {
-		o.Unknown = true
+	return slices.Clone(h.generations)
+}
+
+// latest returns the last generation, which may have ended.
+func (h *history) latest() *generation {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.generations[len(h.generations)-1]
+}
+
+// counts returns the numbers of checked responses and events, by "KIND PROTOCOL".
+func (h *history) counts() map[string]int {
+	sums := map[string]int{}
+	for _, g := range h.all() {
+		for name, n := range g.Counts() {
+			sums[name] += n
+		}
 	}
-	h.operations = append(h.operations, o)
+	return sums
 }
 
 // excuseReads exempts reads from G1 until end is called, since a superseded cluster still serves its data.
-func (h *history) excuseReads(now func() time.Duration) (end func()) {
-	set := func(until time.Duration) {
+func (h *history) excuseReads() (end func()) {
+	set := func(superseded bool) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.staleUntil = until
+		h.superseded = superseded
+		h.generations[len(h.generations)-1].SetSuperseded(superseded)
 	}
-	set(math.MaxInt64)
-	return func() { set(now()) }
+	set(true)
+	return func() { set(false) }
 }
 
-func (h *history) newWatch(program string, from int64) *watchRecord {
+// startHistory starts the observer's recording, and the visitors. It returns once requests can be generated.
+func (w *world) startHistory() {
+	w.running.Go(func() {
+		for ok := true; ok; ok = pause.For(w.ctx, 250*time.Millisecond) {
+			if g := w.newGeneration(); g != nil {
+				g.record()
+				g.Close()
+			}
+		}
+	})
+	w.await(progress, recoveryTime, func() error {
+		if len(w.history.all()) == 0 {
+			return errors.New("the observer cannot read")
+		}
+		return nil
+	})
+	if !w.has(withFleet) {
+		w.running.Go(w.runVisitors)
+	}
+}
+
+// currentRevision returns a revision that includes all acknowledged writes.
+func (w *world) currentRevision() (int64, error) {
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	r, err := w.observer.Get(ctx, keysPrefix)
+	if err != nil {
+		return 0, err
+	}
+	return r.Header.Revision, nil
+}
+
+// newGeneration returns nil if the cluster does not respond.
+func (w *world) newGeneration() *generation {
+	h, epoch := &w.history, w.epoch()
+	start, err := w.currentRevision()
+	if err != nil || w.epoch() != epoch {
+		return nil
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.watches = append(h.watches, &watchRecord{program: program, from: from})
-	return h.watches[len(h.watches)-1]
+	options := model.Options{Start: start, Retention: retention}
+	for _, prefix := range []string{keysPrefix, carelessKeysPrefix, publicPrefix, inboxPrefix} {
+		options.Prefixes = append(options.Prefixes, fmt.Sprintf("%s%d/", prefix, len(h.generations)))
+	}
+	g := &generation{model.NewLedger(options), w, epoch}
+	g.SetSuperseded(h.superseded)
+	for _, earlier := range h.generations {
+		g.Compacting(earlier.Recorded()) // its compactions may arrive late, at a store that uses the revisions again
+	}
+	h.generations = append(h.generations, g)
+	return g
 }
 
-func (h *history) addEvent(r *watchRecord, e event) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	r.events = append(r.events, e)
-}
-
-// writes returns all writes that any response or watch has shown, by ascending revision.
-func (h *history) writes() []event {
-	all := map[event]bool{}
-	for _, o := range h.operations {
-		if o.Seen != "" {
-			all[event{o.SeenAt, o.Seen}] = true
-		}
-		if o.Revision != 0 && (o.Kind == linear.Put || o.Done) {
-			all[event{o.Revision, o.Value}] = true
-		}
-	}
-	for _, r := range h.watches {
-		for _, e := range r.events {
-			all[e] = true
-		}
-	}
-	return slices.SortedFunc(maps.Keys(all), func(a, b event) int { return cmp.Compare(a.revision, b.revision) })
-}
-
-// checkLinearizable omits the writes without a response whose value nobody has read. They explain no result, since even
-// a failed swap reads, and each would double the search.
-func (h *history) checkLinearizable() error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	read := map[string]bool{}
-	for _, o := range h.operations {
-		if !o.Unknown {
-			read[o.Seen] = true
-			read[o.Old] = read[o.Old] || o.Done
-		}
-	}
-	byEra := map[string][]linear.Operation{}
-	for _, o := range slices.Backward(h.operations) {
-		if o.Unknown && o.Kind == linear.Swap && read[o.Value] {
-			o.Kind = linear.Put // it has succeeded, perhaps on a value that is omitted
-		}
-		if era, _, _ := strings.Cut(strings.TrimPrefix(o.Key, keysPrefix), "/"); !o.Unknown || read[o.Value] {
-			byEra[era] = append(byEra[era], o)
-		}
-	}
-	for _, operations := range byEra {
-		withRevision := slices.DeleteFunc(slices.Clone(operations), func(o linear.Operation) bool { return o.Revision == 0 })
-		if err := cmp.Or(linear.Order(withRevision), linear.Check(operations, time.Minute)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (h *history) checkWritesOnce() error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	revisions := map[string]int64{}
-	for _, e := range h.writes() {
-		if first, twice := revisions[e.value]; twice {
-			return fmt.Errorf("%q was written at the revisions %d and %d", e.value, first, e.revision)
-		}
-		revisions[e.value] = e.revision
-	}
-	for _, o := range h.operations {
-		if o.Kind == linear.Swap && !o.Unknown && !o.Done && revisions[o.Value] != 0 {
-			return fmt.Errorf("%v, but it was executed at revision %d", o, revisions[o.Value])
-		}
-	}
-	return nil
-}
-
-func (h *history) checkWatches() error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	writes := h.writes()
-	for _, r := range h.watches {
-		next, _ := slices.BinarySearchFunc(writes, r.from, func(e event, from int64) int { return cmp.Compare(e.revision, from) })
-		for i, e := range r.events {
-			if next+i == len(writes) || writes[next+i] != e {
-				return fmt.Errorf("the watch of %s from revision %d got %v, but the writes were %v", r.program, r.from,
-					r.events[max(0, i-2):i+1], writes[next+max(0, i-2):min(len(writes), next+i+1)])
+// record gives the ledger the events of all keys, and checks it every second, until the generation or the run ends.
+func (g *generation) record() {
+	w := g.w
+	ctx, cancel := context.WithCancel(w.ctx)
+	defer cancel()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	var responses clientv3.WatchChan
+	for ctx.Err() == nil && g.isCurrent() {
+		select {
+		case <-ticker.C:
+			w.checkLedgers()
+			if responses == nil {
+				responses = g.watchAll(ctx)
+			}
+		case r, ok := <-responses:
+			if !g.isCurrent() {
+				return
+			}
+			g.Record(r.Events)
+			if r.CompactRevision != 0 {
+				w.logf("a compaction at revision %d has overtaken the recording at %d", r.CompactRevision, g.Recorded())
+				if !g.MayHaveCompacted(r.CompactRevision) {
+					w.broken(completeWatches, errors.New("nothing has requested that compaction"))
+				}
+				return
+			} else if !ok {
+				responses = nil
 			}
 		}
 	}
-	return nil
 }
 
-// jobs is what producers and workers have seen of each job, by its unique body.
-type jobs struct {
-	mu  sync.Mutex
-	all map[string]*job
-
-	withHeader atomic.Int64 // the number that had only an Idempotency-Key
-}
-
-type job struct {
-	added        time.Time
-	ids          []int64
-	acknowledged bool
-	kept         bool // no restore can have removed it
-	done         bool
-}
-
-// note records the ID of a job, which may be 0 for an unknown one. The caller holds mu.
-func (js *jobs) note(body string, id int64) *job {
-	if js.all == nil {
-		js.all = map[string]*job{}
-	}
-	j := cmp.Or(js.all[body], new(job))
-	if id != 0 && !slices.Contains(j.ids, id) {
-		j.ids = append(j.ids, id)
-	}
-	js.all[body] = j
-	return j
-}
-
-func (js *jobs) enqueued(body string, id int64, acknowledged, kept bool) {
-	js.mu.Lock()
-	defer js.mu.Unlock()
-	j := js.note(body, id)
-	j.added, j.acknowledged, j.kept = time.Now(), acknowledged, kept
-}
-
-func (js *jobs) delivered(body string, id int64, done bool) {
-	js.mu.Lock()
-	defer js.mu.Unlock()
-	j := js.note(body, id)
-	j.done = j.done || done
-}
-
-// where returns the bodies of the jobs that no restore concerns, and for which a condition holds.
-func (js *jobs) where(holds func(*job) bool) (bodies []string) {
-	js.mu.Lock()
-	defer js.mu.Unlock()
-	for body, j := range js.all {
-		if j.kept && holds(j) {
-			bodies = append(bodies, body)
+// watchAll watches all keys after the last recorded revision. It does not wait for the cluster, as Watch would.
+func (g *generation) watchAll(ctx context.Context) clientv3.WatchChan {
+	responses, from := make(chan clientv3.WatchResponse), g.Recorded()+1
+	g.w.running.Go(func() {
+		defer close(responses)
+		for r := range g.w.observer.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(from)) {
+			select {
+			case responses <- r:
+			case <-ctx.Done():
+			}
 		}
+	})
+	return responses
+}
+
+// checkLedgers checks G1 to G3 and G11 as far as the events are recorded.
+func (w *world) checkLedgers() {
+	for _, g := range w.history.all() {
+		err := g.Check()
+		switch {
+		case errors.Is(err, model.ErrCause):
+			w.broken(writesOnce, err)
+		case errors.Is(err, model.ErrEvents):
+			w.broken(completeWatches, err)
+		case errors.Is(err, model.ErrAccess):
+			w.broken(separateTeams, err)
+		}
+		w.broken(linearizableKeys, err)
 	}
-	return bodies
 }
 
-// remembered returns the number of jobs for which Enqueue has left a key and a lease, which deduplicate for two minutes.
-// Those of a job with only an Idempotency-Key last for half an hour, which exceeds a run.
-func (js *jobs) remembered() int {
-	recent := js.where(func(j *job) bool { return j.acknowledged && time.Since(j.added) < 2*time.Minute })
-	return len(recent) + int(js.withHeader.Load())
-}
-
-func (js *jobs) checkOnce() error {
-	if twice := js.where(func(j *job) bool { return len(j.ids) > 1 }); len(twice) > 0 {
-		return fmt.Errorf("these jobs were added twice: %v", twice)
-	}
-	return nil
-}
-
-// doneCheck returns a check that the jobs that are waiting now have been done.
-func (js *jobs) doneCheck() func() error {
-	isWaiting := func(j *job) bool { return j.acknowledged && !j.done }
-	earlier := js.where(isWaiting)
-	return func() error {
-		left := slices.DeleteFunc(js.where(isWaiting), func(body string) bool { return !slices.Contains(earlier, body) })
-		if len(left) > 0 {
-			return fmt.Errorf("these jobs are not done: %v", left)
+// checkHistory waits until the recording has caught up, and checks all calls that have returned. The cluster must work.
+func (w *world) checkHistory() {
+	var g *generation
+	var revision int64
+	w.await(completeWatches, recoveryTime, func() (err error) {
+		if latest := w.history.latest(); latest != g || revision == 0 {
+			g = latest
+			if revision, err = w.currentRevision(); err != nil {
+				return err
+			}
+			pause.Until(w.ctx, 10*time.Millisecond, time.Second, func() bool { return g.Recorded() >= revision })
+		}
+		if !g.isCurrent() || g.Recorded() < revision {
+			return fmt.Errorf("the watch of all keys has reached revision %d of %d", g.Recorded(), revision)
 		}
 		return nil
+	})
+	w.checkLedgers()
+	if w.isCalmSince(w.now() - 3*model.LeaseSecondsMax*time.Second) {
+		w.broken(linearizableKeys, g.CheckExpiry(3*time.Second))
 	}
 }
 
-// lockHolders remembers the last holder of the lock.
-type lockHolders struct {
-	mu   sync.Mutex
-	last holder
+// watchGenerations returns a receiver for a watcher of keysPrefix that may outlast generations. Unless it ends with an
+// error, it must deliver the whole of each.
+func (w *world) watchGenerations(c model.Client, q *pb.WatchCreateRequest) (receive func(*pb.WatchResponse)) {
+	var watchers []*model.Watcher
+	return func(r *pb.WatchResponse) {
+		for i, g := range w.history.all() {
+			if i == len(watchers) {
+				watchers = append(watchers, g.Watch(c, q, nil))
+			}
+			g.isCurrent()
+			watchers[i].Receive(r)
+		}
+	}
 }
 
-type holder struct {
-	process *process
-	holding context.Context // ends when the holder stops its work
-	token   int64
-	era     int64
-}
-
-func (h holder) isActive() bool { return h.holding.Err() == nil && !h.process.isKilled() }
-
-func (l *lockHolders) acquired(next holder) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !next.isActive() {
+// compact sends generated compactions, and then compacts all recorded revisions with the command.
+func compact(w *world, _ string, _ time.Duration) {
+	w.compactions.Add(1)
+	defer w.compactions.Add(1)
+	_ = w.machines[operatorName].start().run(func(p *process) error {
+		c := p.connect(rootUser)
+		defer c.Close()
+		s, random := p.newSession(rootUser, newClientProtocol(c)), w.newRandom()
+		for range 3 {
+			s.sendOne(p.ctx, random, func(g *model.Generator) call { return s.protocol.(grpcProtocol).call(g.Compaction(), false) })
+		}
 		return nil
+	})
+	g := w.history.latest()
+	if revision := g.Recorded(); g.isCurrent() {
+		g.Compacting(revision)
+		w.operate(rootUser, "", "compaction %d", revision)
 	}
-	last := l.last
-	l.last = next
-	switch {
-	case last.process == nil || last.era != next.era:
-	case last.isActive():
-		return fmt.Errorf("%s got the lock while %s holds it", next.process.name, last.process.name)
-	case next.token <= last.token:
-		return fmt.Errorf("the token %d follows %d", next.token, last.token)
-	}
-	return nil
 }

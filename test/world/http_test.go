@@ -96,21 +96,22 @@ func (c *httpClient) authorize(r *http.Request) error {
 // A reply is a whole response.
 type reply struct {
 	http.Header
-	body string
+	status int // 0: there was no response
+	body   string
 }
 
-// call is open for a response that ends. The reply has headers also after a statusError.
+// call is open for a response that ends. The reply is complete also after a statusError.
 func (c *httpClient) call(ctx context.Context, request, body string, headers ...string) (reply, error) {
 	response, err := c.open(ctx, request, body, headers...)
 	if response == nil {
 		return reply{}, err
 	}
-	if err != nil {
-		return reply{Header: response.Header}, err
+	if refused, ok := errors.AsType[*statusError](err); ok {
+		return reply{response.Header, refused.status, refused.body}, err
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
-	return reply{response.Header, string(text)}, err
+	return reply{response.Header, response.StatusCode, string(text)}, err
 }
 
 func (c *httpClient) callJSON(ctx context.Context, request, body string, result any, headers ...string) error {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -90,6 +89,7 @@ func (w *world) provision() {
 			}
 			setUp("role grant-permission %s readwrite --prefix --service %[1]s- --queue %[1]s- --lock %[1]s-", team)
 		}
+		w.shareKeys()
 		setUp("quota set /%s/ --keys %d", carelessName, carelessKeysMax)
 		setUp("quota set --for-user %s --leases %d --watchers %[2]d", carelessName, carelessKeysMax)
 		setUp("user add root:%s", w.passwordOf(rootUser))
@@ -98,13 +98,4 @@ func (w *world) provision() {
 	}
 	w.await(progress, stepTimeMax, func() error { return w.apply(w.newName(goodRelease), "") })
 	w.applySubfolder()
-}
-
-// editFolder keeps changing a key of the folder, so that a stale copy differs.
-func (w *world) editFolder() {
-	w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) {
-		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-		defer cancel()
-		_, _ = w.observer.Put(ctx, folderPrefix+"edit", w.newName("edit")) // the checker reads what is stored
-	})
 }

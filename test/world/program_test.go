@@ -1,9 +1,9 @@
 package world
 
 import (
+	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -11,12 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/shell"
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/test/internal/model"
 )
 
 const (
@@ -46,7 +47,7 @@ func (w *world) runProgram(process *process) error {
 
 	var parts sync.WaitGroup
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	for _, part := range []func(context.Context) error{p.keys, p.watch, p.enqueue, p.work, p.lock, p.register, p.follow} {
+	for _, part := range []func(context.Context) error{p.keys, p.watch, p.watchAtRandom, p.enqueue, p.work, p.lock, p.register, p.follow} {
 		parts.Go(func() { cancel(part(ctx)) })
 	}
 	parts.Wait()
@@ -54,95 +55,63 @@ func (w *world) runProgram(process *process) error {
 	return context.Cause(ctx)
 }
 
+// keys sends generated requests. With them goes a plain read or write, which shows that the program makes progress.
 func (p *program) keys(ctx context.Context) error {
-	p.useKeys(ctx, p.send, p.succeed)
-	return nil
-}
-
-// useKeys reads, writes and swaps a few keys that all programs and scripts share. send executes an operation, and fills
-// in its result. A swap that fails reads the key.
-func (p *process) useKeys(ctx context.Context, send func(context.Context, *linear.Operation) error, succeed func(activity string)) {
-	w, seen, count := p.w, map[string]string{}, 0
-	w.load(ctx, 250*time.Millisecond, func(random *rand.Rand) {
-		era := w.era.Load()
-		count++
-		o := linear.Operation{
-			Kind: []linear.Kind{linear.Get, linear.Put, linear.Swap}[count%3],
-			Key:  fmt.Sprintf("%s%d/%d", keysPrefix, era, random.IntN(3)), Call: w.now(),
-		}
-		if o.Kind != linear.Get {
-			o.Value, o.Old = w.newName("v"), seen[o.Key]
-		}
-		sending, cancel := context.WithTimeout(ctx, requestTimeout)
-		err := send(sending, &o)
-		cancel()
-		o.Return, o.Unknown = w.now(), err != nil || w.era.Load() != era
-		w.history.add(o)
-		switch {
-		case err != nil:
-			p.logf("%v: %v", o, err)
-		case o.Kind == linear.Put || o.Done:
-			seen[o.Key] = o.Value
-			succeed("write")
-		default:
-			seen[o.Key] = o.Seen
-			succeed("read")
+	via, turn := newClientProtocol(p.client), 0
+	s := p.newSession(shopUser, via)
+	p.w.load(ctx, 250*time.Millisecond, func(random *rand.Rand) {
+		var others sync.WaitGroup
+		defer others.Wait()
+		others.Go(func() { s.send(ctx, 3, 1) })
+		turn++
+		activity := []string{"read", "write"}[turn%2]
+		if s.sendOne(ctx, random, func(g *model.Generator) call {
+			key, _ := g.Key()
+			for !bytes.HasPrefix(key, []byte(keysPrefix)) {
+				key, _ = g.Key()
+			}
+			if activity == "read" {
+				return via.call(&pb.RangeRequest{Key: key}, false)
+			}
+			return via.call(&pb.PutRequest{Key: key, Value: g.Value()}, false)
+		}) {
+			p.succeed(activity)
 		}
 	})
-}
-
-func (p *program) send(ctx context.Context, o *linear.Operation) error {
-	op, get := clientv3.OpPut(o.Key, o.Value), clientv3.OpGet(o.Key)
-	switch {
-	case o.Kind == linear.Get:
-		op = get
-	case o.Kind == linear.Swap && o.Old == "":
-		op = clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version(o.Key), "=", 0)}, []clientv3.Op{op}, []clientv3.Op{get})
-	case o.Kind == linear.Swap:
-		op = clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value(o.Key), "=", o.Old)}, []clientv3.Op{op}, []clientv3.Op{get})
-	}
-	response, err := p.client.Do(ctx, op)
-	if err != nil {
-		return err
-	}
-	read := response.Get()
-	switch o.Kind {
-	case linear.Get:
-		o.Revision = read.Header.Revision
-	case linear.Put:
-		o.Revision = response.Put().Header.Revision
-	default:
-		txn := response.Txn()
-		o.Revision, o.Done, read = txn.Header.Revision, txn.Succeeded, (*clientv3.GetResponse)(txn.Responses[0].GetResponseRange())
-	}
-	if read != nil && len(read.Kvs) > 0 {
-		o.Seen, o.SeenAt = string(read.Kvs[0].Value), read.Kvs[0].ModRevision
-	}
 	return nil
 }
 
-// watch watches the shared keys, and begins again after an error.
+// watch watches the shop's keys, and begins again after an error.
 func (p *program) watch(ctx context.Context) error {
+	via := newClientProtocol(p.client)
+	s := p.newSession(shopUser, via)
 	for pause.For(ctx, time.Second) {
 		reading, cancel := context.WithTimeout(ctx, requestTimeout)
-		list, err := p.client.Get(reading, keysPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+		now, err := p.client.Get(reading, keysPrefix)
 		cancel()
 		if err != nil {
 			continue
 		}
-		record := p.w.history.newWatch(p.name, list.Header.Revision+1)
-		for response := range p.client.Watch(ctx, keysPrefix, clientv3.WithPrefix(), clientv3.WithRev(record.from)) {
-			err = response.Err()
-			for _, e := range response.Events {
-				p.w.history.addEvent(record, event{e.Kv.ModRevision, string(e.Kv.Value)})
+		q := &pb.WatchCreateRequest{
+			Key: []byte(keysPrefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(keysPrefix)), StartRevision: now.Header.Revision + 1,
+			PrevKv: now.Header.Revision%2 == 0,
+		}
+		check := p.w.watchGenerations(s.client, q)
+		s.endWatch(ctx, via.watch(ctx, q, func(r *pb.WatchResponse) {
+			if check(r); len(r.Events) > 0 {
 				p.succeed("watch")
 			}
-		}
-		if err == nil && ctx.Err() == nil {
-			p.w.broken(completeWatches, fmt.Errorf("the watch of %s has ended without an error", p.name))
-		}
-		p.logf("the watch has ended: %v", err)
+		}), check)
 	}
+	return nil
+}
+
+// watchAtRandom runs one generated watcher at a time, which shares the stream of the client's other watchers.
+func (p *program) watchAtRandom(ctx context.Context) error {
+	s := p.newSession(shopUser, newClientProtocol(p.client))
+	p.w.load(ctx, 250*time.Millisecond, func(random *rand.Rand) {
+		s.visit(ctx, 1, func() { pause.For(ctx, between(random, 0, 8*time.Second)) })
+	})
 	return nil
 }
 
@@ -235,11 +204,7 @@ func (p *process) followWith(ctx context.Context, c *client.Client, name string)
 // runAgent runs sync for a service that reads files.
 func (w *world) runAgent(p *process) error {
 	dir := filepath.Join(p.dir, "etc")
-	reload := func() error {
-		version, _ := os.ReadFile(filepath.Join(dir, "version")) // a missing file is an empty setting
-		edit, _ := os.ReadFile(filepath.Join(dir, "edit"))
-		return p.service.load(settings{Version: string(version), Edit: string(edit)})
-	}
+	reload := func() error { return p.service.load(readSettings(dir)) }
 	if _, err := os.Stat(filepath.Join(dir, "version")); err == nil {
 		_ = reload() // the service starts with the files that it finds
 	}

@@ -15,12 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
-// settings is the content of the folder.
-type settings struct {
-	Version string // set by releases: a kind, followed by a number
-	Edit    string // set by editFolder
-}
-
 // The kinds of release, by their effect on a service.
 const (
 	goodRelease     = "good"
@@ -63,28 +57,31 @@ func (s *service) load(next settings) error {
 	if p.ctx.Err() != nil {
 		return p.ctx.Err()
 	}
-	losesKeys := next.Edit == "" && p.hasKeys.Load()
-	if next.Version == "" && (!w.emptied.Load() || losesKeys) {
+	losesKeys := next["edit"] == "" && p.hasKeys.Load()
+	if next.version() == "" && (!w.emptied.Load() || losesKeys) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
-	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
-	_, isCandidate := w.releases.candidates.Load(next.Version)
-	if s.original != "" {
-		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.Version)) })
+	if err := next.checkWhole(); err != nil && !w.releases.cloned.Load() {
+		w.broken(freshConfiguration, fmt.Errorf("%s: %w", p.name, err))
 	}
-	switch kindOf(next.Version) {
+	w.broken(containedReleases, w.releases.reached(next.version(), s.machine()))
+	_, isCandidate := w.releases.candidates.Load(next.version())
+	if s.original != "" {
+		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.version())) })
+	}
+	switch kindOf(next.version()) {
 	case invalidRelease:
 		return errors.New("the settings are not valid")
 	case fatalRelease:
 		s.stopped.Store(true)
 	case crashingRelease:
 		w.running.Go(func() {
-			if pause.For(p.ctx, 2*time.Second) && s.loaded.Load().Version == next.Version {
+			if pause.For(p.ctx, 2*time.Second) && s.loaded.Load().version() == next.version() {
 				p.kill()
 			}
 		})
 	}
-	if next != (settings{}) && !isCandidate {
+	if len(next) > 0 && !isCandidate {
 		p.hasKeys.Store(true)
 	}
 	s.checks.Store(0)
@@ -110,11 +107,11 @@ func (s *service) check(ctx context.Context) error {
 	loaded := s.loaded.Load()
 	switch {
 	case !s.p.awaitStall(ctx):
-	case loaded == nil || s.stopped.Load() || kindOf(loaded.Version) == sickRelease:
+	case loaded == nil || s.stopped.Load() || kindOf(loaded.version()) == sickRelease:
 		return errors.New("the service does not work")
-	case kindOf(loaded.Version) == flappingRelease && s.checks.Add(1)%2 == 0:
+	case kindOf(loaded.version()) == flappingRelease && s.checks.Add(1)%2 == 0:
 		return errors.New("the service is restarting")
-	case kindOf(loaded.Version) == hangingRelease:
+	case kindOf(loaded.version()) == hangingRelease:
 		<-ctx.Done()
 	}
 	return ctx.Err()
@@ -131,6 +128,7 @@ type releases struct {
 
 	aborts        atomic.Int64 // increases when an abort begins, and when it ends
 	subfolderBusy atomic.Bool
+	cloned        atomic.Bool // machines may be plain readers, which see a release in several transactions
 }
 
 // A victim is the one machine that has got a bad version.
@@ -184,7 +182,7 @@ func (w *world) apply(version, flags string) error {
 	defer close(ended)
 	w.releases.candidates.Store(version, ended)
 	defer w.releases.candidates.Delete(version)
-	_, err := w.operate(shopUser, fmt.Sprintf(`{"version": %q}`, version), "apply - %s --message %s %s", folderPrefix, version, flags)
+	_, err := w.operate(shopUser, w.documentOf(version), "apply - %s --message %s %s", folderPrefix, version, flags)
 	return err
 }
 
@@ -274,7 +272,7 @@ func override(w *world, _ string, _ time.Duration) {
 	})
 	for _, p := range w.services() {
 		if p != nil && p.service.loaded.Load() != nil {
-			inUse[p.service.loaded.Load().Version] = true
+			inUse[p.service.loaded.Load().version()] = true
 		}
 	}
 	began := w.now()
@@ -301,6 +299,7 @@ func override(w *world, _ string, _ time.Duration) {
 
 // clone runs a copy of a program's machine, which reports under the same name.
 func clone(w *world, target string, length time.Duration) {
+	w.releases.cloned.Store(true)
 	_ = w.machines[cloneName].start().run(func(process *process) error {
 		process.service.original, process.service.started = target, w.now()
 		ctx, cancel := context.WithTimeout(process.ctx, length)
@@ -325,7 +324,9 @@ func applyAndWait(w *world, _ string, _ time.Duration) {
 }
 
 func (w *world) applySubfolder() {
-	w.operate(shopUser, fmt.Sprintf(`{"limit": %q}`, w.newName("")), "apply - %s --message limit", subfolderPrefix)
+	limit := w.newName("")
+	rules, _ := json.Marshal(w.listOf(limit)) // strings always encode
+	w.operate(shopUser, fmt.Sprintf(`{"limit": %q, "rules": %s}`, limit, rules), "apply - %s --message limit", subfolderPrefix)
 }
 
 // checkSubfolder returns an error if the subfolder differs from its current release. It looks twice, because a delayed
@@ -382,19 +383,13 @@ func (w *world) checkConfiguration() error {
 	if err != nil {
 		return err
 	}
-	stored := map[string]string{}
-	for _, pair := range list.Kvs {
-		stored[strings.TrimPrefix(string(pair.Key), folderPrefix)] = string(pair.Value)
-	}
-	want := settings{Version: stored["version"], Edit: stored["edit"]}
+	folder := settingsOf(folderPrefix, list.Kvs)
 	for name, p := range w.services() {
 		if p == nil || p.service.loaded.Load() == nil {
 			return fmt.Errorf("%s has no configuration", name)
 		}
-		got := *p.service.loaded.Load()
-		_, isCandidate := w.releases.candidates.Load(got.Version)
-		if got != want && !(isCandidate && (got.Edit == want.Edit || kindOf(got.Version) != goodRelease)) {
-			return fmt.Errorf("%s has %+v, but the folder has %+v", name, got, want)
+		if err := w.checkSettings(ctx, name, *p.service.loaded.Load(), folder); err != nil {
+			return err
 		}
 	}
 	return nil

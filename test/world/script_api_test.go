@@ -2,39 +2,145 @@ package world
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"net/url"
+	"slices"
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/test/internal/model"
 )
 
-// sendAPI leaves the revision of a read at 0, since the response has none. It sends a swap as a read of the ETag and a
-// conditional put.
-func (s script) sendAPI(ctx context.Context, o *linear.Operation) error {
-	path, headers := "/api/v1/kv?key="+o.Key, []string{"Idempotency-Key", o.Value}
-	if o.Kind != linear.Put {
-		r, err := s.call(ctx, "GET "+path, "")
-		if err != nil && !hasStatus(err, http.StatusNotFound) {
-			return err
+// apiProtocol is the routes of /api/v1 for keys. The text of a result is its status, and all that it says about the keys.
+type apiProtocol struct{ *httpClient }
+
+func (apiProtocol) name() string { return "api" }
+
+func (a apiProtocol) generate(g *model.Generator, random *rand.Rand) call {
+	key, stored := g.Key()
+	path, c := "/api/v1/kv?key="+url.QueryEscape(string(key)), newCondition(random, key, stored)
+	switch random.IntN(8) {
+	case 0:
+		return a.getFolder(directoryOf(key))
+	case 1:
+		return a.write("DELETE "+path, "", &pb.DeleteRangeRequest{Key: key}, c)
+	case 2, 3, 4:
+		value := g.Value()
+		if random.IntN(2) == 0 {
+			c.headers = append(c.headers, "Idempotency-Key", strings.TrimRight(string(value), "."))
 		}
-		if o.Kind == linear.Get || r.body != o.Old {
-			o.Seen, o.SeenAt = r.body, atoi(r.Get("Kvorum-Revision"))
-			return nil
-		}
-		if o.Old == "" {
-			headers = append(headers, "If-None-Match", "*")
-		} else {
-			headers = append(headers, "If-Match", r.Get("ETag"))
-		}
+		return a.write("PUT "+path, string(value), &pb.PutRequest{Key: key, Value: value}, c)
 	}
-	var result struct{ Revision int64 }
-	err := s.callJSON(ctx, "PUT "+path, o.Value, &result, headers...)
-	o.Revision, o.Done = result.Revision, err == nil && o.Kind == linear.Swap
-	return err
+	return a.get(path, key, c)
+}
+
+// A condition is If-Match, If-None-Match, or none, and the comparison that it stands for.
+type condition struct {
+	headers []string
+	compare *pb.Compare // nil: none
+}
+
+func newCondition(random *rand.Rand, key []byte, stored *mvccpb.KeyValue) condition {
+	if random.IntN(2) == 0 {
+		return condition{}
+	}
+	header, etag := pick(random, []string{"If-Match", "If-None-Match"}), fmt.Sprintf(`"%d"`, stored.GetModRevision())
+	if stored == nil || random.IntN(3) == 0 {
+		stored, etag = nil, "*"
+	}
+	c := condition{[]string{header, etag}, model.Compare(key, pb.Compare_MOD, stored, 0)}
+	if (header == "If-Match") == (etag == "*") {
+		c.compare.Result = pb.Compare_NOT_EQUAL
+	}
+	return c
+}
+
+// exchange returns a call. read makes the result for the status 200, and render its text for a response of the model.
+func (a apiProtocol) exchange(request proto.Message, line, body string, headers []string, read func(reply) *model.Result, render func(proto.Message) string) call {
+	return call{request, func(ctx context.Context) (result *model.Result, err error) {
+		r, err := a.call(ctx, line, body, headers...)
+		switch {
+		case err == nil && r.status == http.StatusOK:
+			result = read(r)
+		case slices.Contains([]int{http.StatusNotModified, http.StatusForbidden, http.StatusNotFound, http.StatusPreconditionFailed}, r.status):
+			result = &model.Result{Text: fmt.Sprint(r.status)}
+		default:
+			return nil, err
+		}
+		result.Render = func(o model.Outcome) string {
+			if o.Refusal != nil {
+				return "403"
+			}
+			return render(o.Response)
+		}
+		return result, err
+	}}
+}
+
+func (a apiProtocol) get(path string, key []byte, c condition) call {
+	read := model.Op(&pb.RangeRequest{Key: key})
+	request := &pb.TxnRequest{Success: []*pb.RequestOp{read}, Failure: []*pb.RequestOp{read}}
+	if c.compare != nil {
+		request.Compare = append(request.Compare, c.compare)
+	}
+	return a.exchange(request, "GET "+path, "", c.headers, func(r reply) *model.Result {
+		return &model.Result{Text: fmt.Sprintf("200 %s %s %s", r.Get("Kvorum-Revision"), r.Get("ETag"), r.body)}
+	}, func(response proto.Message) string {
+		txn := response.(*pb.TxnResponse)
+		switch found := txn.Responses[0].GetResponseRange().Kvs; {
+		case len(found) == 0:
+			return "404"
+		case txn.Succeeded:
+			return fmt.Sprintf(`200 %d "%[1]d" %s`, found[0].ModRevision, found[0].Value)
+		case c.headers[0] == "If-Match":
+			return "412"
+		}
+		return "304"
+	})
+}
+
+func (a apiProtocol) write(line, body string, write proto.Message, c condition) call {
+	request := &pb.TxnRequest{Success: []*pb.RequestOp{model.Op(write)}}
+	if c.compare != nil {
+		request.Compare = append(request.Compare, c.compare)
+	}
+	_, isPut := write.(*pb.PutRequest)
+	return a.exchange(request, line, body, c.headers, func(r reply) *model.Result {
+		var written struct {
+			Revision int64
+			Deleted  bool
+		}
+		must(json.Unmarshal([]byte(r.body), &written))
+		return &model.Result{Revision: written.Revision, Changed: isPut || written.Deleted, Text: fmt.Sprint("200 ", written.Revision, written.Deleted)}
+	}, func(response proto.Message) string {
+		txn := response.(*pb.TxnResponse)
+		if !txn.Succeeded {
+			return "412"
+		}
+		return fmt.Sprint("200 ", txn.Header.Revision, txn.Responses[0].GetResponseDeleteRange().GetDeleted() > 0)
+	})
+}
+
+func (a apiProtocol) getFolder(key, end []byte) call {
+	request, prefix := &pb.RangeRequest{Key: key, RangeEnd: end}, string(key)
+	return a.exchange(request, "GET /api/v1/folder?prefix="+prefix, "", nil, func(r reply) *model.Result {
+		var folder struct {
+			Revision int64
+			Keys     map[string]string
+		}
+		must(json.Unmarshal([]byte(r.body), &folder))
+		return &model.Result{Revision: folder.Revision, Text: fmt.Sprint("200 ", folder.Keys)}
+	}, func(response proto.Message) string {
+		return fmt.Sprint("200 ", settingsOf(prefix, response.(*pb.RangeResponse).Kvs))
+	})
 }
 
 func (s script) lockAPI(ctx context.Context) (grant, func(context.Context), error) {

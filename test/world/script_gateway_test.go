@@ -5,83 +5,96 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/test/internal/model"
 )
 
-// These types are the parts of the JSON gateway's responses that scripts use.
-type (
-	gatewayHeader struct {
-		Revision int64 `json:",string"`
-	}
-	gatewayPair struct {
-		Value    []byte
-		Created  int64 `json:"create_revision,string"`
-		Modified int64 `json:"mod_revision,string"`
-	}
-	gatewayRange struct {
-		Header gatewayHeader
-		Kvs    []gatewayPair
-	}
-)
+// gatewayProtocol is the JSON gateway.
+type gatewayProtocol struct{ *httpClient }
 
-func (s script) sendGateway(ctx context.Context, o *linear.Operation) error {
-	key := `"key":"` + encode(o.Key) + `"`
-	put, condition := fmt.Sprintf(`{%s,"value":%q}`, key, encode(o.Value)), fmt.Sprintf(`"target":"VALUE","value":%q`, encode(o.Old))
-	if o.Old == "" {
-		condition = `"target":"VERSION","version":0`
+func (gatewayProtocol) name() string { return "gateway" }
+
+// gatewayRoute returns the path of a request below /v3/, and an empty response.
+func gatewayRoute(request proto.Message) (string, proto.Message) {
+	switch request.(type) {
+	case *pb.RangeRequest:
+		return "kv/range", new(pb.RangeResponse)
+	case *pb.PutRequest:
+		return "kv/put", new(pb.PutResponse)
+	case *pb.DeleteRangeRequest:
+		return "kv/deleterange", new(pb.DeleteRangeResponse)
+	case *pb.TxnRequest:
+		return "kv/txn", new(pb.TxnResponse)
+	case *pb.CompactionRequest:
+		return "kv/compaction", new(pb.CompactionResponse)
+	case *pb.LeaseGrantRequest:
+		return "lease/grant", new(pb.LeaseGrantResponse)
+	case *pb.LeaseRevokeRequest:
+		return "lease/revoke", new(pb.LeaseRevokeResponse)
+	case *pb.LeaseTimeToLiveRequest:
+		return "lease/timetolive", new(pb.LeaseTimeToLiveResponse)
 	}
-	var result struct {
-		gatewayRange
-		Succeeded bool
-		Responses []struct {
-			Range gatewayRange `json:"response_range"`
-		}
-	}
-	var err error
-	switch o.Kind {
-	case linear.Get:
-		err = s.callJSON(ctx, "POST /v3/kv/range", "{"+key+"}", &result)
-	case linear.Put:
-		err = s.callJSON(ctx, "POST /v3/kv/put", put, &result)
-	default:
-		const txn = `{"compare":[{%s,%s}],"success":[{"request_put":%s}],"failure":[{"request_range":{%[1]s}}]}`
-		if err = s.callJSON(ctx, "POST /v3/kv/txn", fmt.Sprintf(txn, key, condition, put), &result); err == nil {
-			result.Kvs = result.Responses[0].Range.Kvs
-		}
-	}
-	o.Revision, o.Done = result.Header.Revision, result.Succeeded
-	if len(result.Kvs) > 0 {
-		o.Seen, o.SeenAt = string(result.Kvs[0].Value), result.Kvs[0].Modified
-	}
-	return err
+	return "lease/keepalive", new(pb.LeaseKeepAliveResponse)
 }
 
-func (s script) watchGateway(ctx context.Context, record *watchRecord) error {
-	response, err := s.open(ctx, "POST /v3/watch", fmt.Sprintf(`{"create_request":{"key":%q,"range_end":%q,"start_revision":%d}}`,
-		encode(keysPrefix), encode(clientv3.GetPrefixRangeEnd(keysPrefix)), record.from))
+func toJSON(m proto.Message) string {
+	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
+	must(err)
+	return string(text)
+}
+
+// decodeLine reads the next response of a stream.
+func decodeLine(lines *json.Decoder, response proto.Message) error {
+	var line struct{ Result, Error json.RawMessage }
+	if err := lines.Decode(&line); err != nil {
+		return err
+	}
+	if line.Result == nil {
+		return errors.New(string(line.Error))
+	}
+	must(protojson.Unmarshal(line.Result, response))
+	return nil
+}
+
+func (g gatewayProtocol) generate(generator *model.Generator, _ *rand.Rand) call {
+	request := generator.Request()
+	return call{request, func(ctx context.Context) (*model.Result, error) {
+		path, response := gatewayRoute(request)
+		r, err := g.call(ctx, "POST /v3/"+path, toJSON(request))
+		if _, isStream := request.(*pb.LeaseKeepAliveRequest); err == nil && isStream {
+			err = decodeLine(json.NewDecoder(strings.NewReader(r.body)), response)
+		} else if err == nil {
+			must(protojson.Unmarshal([]byte(r.body), response))
+		}
+		return model.ResultOf(response, err), err
+	}}
+}
+
+func (gatewayProtocol) adapt(*pb.WatchCreateRequest, int64) func([]*mvccpb.Event) []*mvccpb.Event {
+	return nil
+}
+
+func (g gatewayProtocol) watch(ctx context.Context, q *pb.WatchCreateRequest, receive func(*pb.WatchResponse)) error {
+	response, err := g.open(ctx, "POST /v3/watch", `{"create_request":`+toJSON(q)+"}")
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
 	for lines := json.NewDecoder(response.Body); ; {
-		var line struct {
-			Result struct {
-				Canceled bool
-				Events   []struct{ Kv gatewayPair }
-			}
-		}
-		if err := lines.Decode(&line); err != nil {
+		r := new(pb.WatchResponse)
+		if err := decodeLine(lines, r); err != nil {
 			return err
 		}
-		if line.Result.Canceled {
+		if receive(r); r.Canceled {
 			return errors.New("the server has canceled it")
-		}
-		for _, e := range line.Result.Events {
-			s.w.history.addEvent(record, event{e.Kv.Modified, string(e.Kv.Value)})
 		}
 	}
 }
@@ -108,7 +121,11 @@ func (s script) lockGateway(ctx context.Context) (grant, func(context.Context), 
 	if err := s.callJSON(ctx, "POST /v3/lock/lock", fmt.Sprintf(`{"name":%q,"lease":%q}`, encode(lockName), lease.ID), &held); err != nil {
 		return g, revoke, err
 	}
-	var own gatewayRange
+	var own struct {
+		Kvs []struct {
+			Created int64 `json:"create_revision,string"`
+		}
+	}
 	if err := s.callJSON(ctx, "POST /v3/kv/range", fmt.Sprintf(`{"key":%q}`, held.Key), &own); err != nil || len(own.Kvs) == 0 {
 		return g, revoke, errors.Join(errors.New("the lock's key cannot be read"), err)
 	}

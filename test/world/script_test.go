@@ -11,21 +11,21 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/test/linear"
 )
 
 // A script uses the programs' keys, lock and queue through the commands or one of the HTTP APIs, so the same checkers apply to it.
 type script struct {
 	*process
 	*httpClient
+	session session
 }
 
 // scriptParts are the activities of a script, by its API.
 var scriptParts = map[string][]func(script, context.Context){
-	"api":      {keysWith(script.sendAPI), lockWith(script.lockAPI), script.enqueue, script.work},
-	"commands": {keysWith(script.sendCommand), watchWith(script.watchCommand), script.enqueueCommand},
-	"v2":       {keysWith(script.sendV2), watchWith(script.watchV2)},
-	"gateway":  {keysWith(script.sendGateway), watchWith(script.watchGateway), lockWith(script.lockGateway)},
+	"api":      {script.keys, lockWith(script.lockAPI), script.enqueue, script.work},
+	"commands": {script.keys, script.watch, script.enqueueCommand},
+	"v2":       {script.keys, script.watch},
+	"gateway":  {script.keys, script.watch, lockWith(script.lockGateway)},
 }
 
 // runScript runs a script for at least as long as the faults of a burst usually take. The target is "API SERVER".
@@ -34,7 +34,10 @@ func runScript(w *world, target string, length time.Duration) {
 	_ = w.machines[scriptName].start().run(func(p *process) error {
 		ctx, cancel := context.WithTimeout(p.ctx, min(15*time.Second+length, recoveryTime))
 		defer cancel()
-		s := script{p, p.newHTTPClient(w.machines[server], shopUser)}
+		web := p.newHTTPClient(w.machines[server], shopUser)
+		s := script{p, web, p.newSession(shopUser, map[string]protocol{
+			"api": apiProtocol{web}, "commands": commandProtocol{p}, "v2": v2Protocol{web, w.accessOf(shopUser)}, "gateway": gatewayProtocol{web},
+		}[api])}
 		var parts sync.WaitGroup
 		for _, part := range scriptParts[api] {
 			parts.Go(func() { part(s, ctx) })
@@ -45,7 +48,7 @@ func runScript(w *world, target string, length time.Duration) {
 }
 
 func scriptTargets() []string {
-	targets := slices.Repeat([]string{"commands " + proxyName}, 3) // the commands list all members, and only a watch asks the proxy for a revision
+	targets := slices.Repeat([]string{"commands " + proxyName}, 3) // the commands list all members, and ignore the server
 	for _, api := range []string{"api", "v2", "gateway"} {
 		for _, server := range []string{memberNames[0], memberNames[1], proxyName} {
 			targets = append(targets, api+" "+server)
@@ -54,24 +57,17 @@ func scriptTargets() []string {
 	return targets
 }
 
-func keysWith(send func(script, context.Context, *linear.Operation) error) func(script, context.Context) {
-	return func(s script, ctx context.Context) {
-		s.useKeys(ctx, func(ctx context.Context, o *linear.Operation) error { return send(s, ctx, o) }, func(string) {})
-	}
+func (s script) keys(ctx context.Context) {
+	s.w.load(ctx, 250*time.Millisecond, func(*rand.Rand) { s.session.send(ctx, 1, 1) })
 }
 
-// watchWith returns an activity that watches the shared keys from the current revision, and begins again after an error.
-func watchWith(watch func(script, context.Context, *watchRecord) error) func(script, context.Context) {
-	return func(s script, ctx context.Context) {
-		for pause.For(ctx, time.Second) {
-			var now gatewayRange
-			err := s.callJSON(ctx, "POST /v3/kv/range", `{"key":"`+encode(keysPrefix)+`"}`, &now)
-			if err == nil {
-				err = watch(s, ctx, s.w.history.newWatch(s.name, now.Header.Revision+1))
-			}
-			s.logf("the watch has ended: %v", err)
-		}
-	}
+// watch runs one generated watcher at a time, for long enough to meet a fault.
+func (s script) watch(ctx context.Context) {
+	s.w.repeat(ctx, 500*time.Millisecond, func(random *rand.Rand) {
+		ctx, cancel := context.WithTimeout(ctx, between(random, time.Second, 30*time.Second))
+		defer cancel()
+		s.session.watch(ctx, random)
+	})
 }
 
 // A grant is a lock that a script has acquired.

@@ -138,7 +138,7 @@ func (w *world) hadOnlyCutover(d time.Duration) bool {
 // all clients should have left it. It returns the result of retire, which stops the source.
 func (w *world) promote(to map[netip.AddrPort]netip.AddrPort, delay time.Duration, retire func() (resume func())) func() {
 	w.awaitReplication()
-	defer w.history.excuseReads(w.now)()
+	defer w.history.excuseReads()()
 	checkLock := w.holdLockAtSource()
 	w.migrate("follow", "promote")
 	time.Sleep(delay)

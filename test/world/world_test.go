@@ -106,6 +106,7 @@ func (w *world) run() {
 
 	w.logf("all steps have ended")
 	w.checkEnd()
+	w.logf("checked: %v", w.history.counts())
 	w.end()
 	w.running.Wait()
 	w.observer.Close()
@@ -124,6 +125,7 @@ func (w *world) deploy() {
 	w.await(progress, recoveryTime, w.checkMembers)
 	w.provision()
 	w.observer = w.machines[observerName].start().connect(rootUser)
+	w.startHistory()
 	w.running.Go(w.editFolder)
 	for _, name := range w.programNames() {
 		w.machines[name].supervise(w.runProgram)

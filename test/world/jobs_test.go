@@ -1,0 +1,126 @@
+package world
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// jobs is what producers and workers have seen of each job, by its unique body.
+type jobs struct {
+	mu  sync.Mutex
+	all map[string]*job
+
+	withHeader atomic.Int64 // the number that had only an Idempotency-Key
+}
+
+type job struct {
+	added        time.Time
+	ids          []int64
+	acknowledged bool
+	kept         bool // no restore can have removed it
+	done         bool
+}
+
+// note records the ID of a job, which may be 0 for an unknown one. The caller holds mu.
+func (js *jobs) note(body string, id int64) *job {
+	if js.all == nil {
+		js.all = map[string]*job{}
+	}
+	j := cmp.Or(js.all[body], new(job))
+	if id != 0 && !slices.Contains(j.ids, id) {
+		j.ids = append(j.ids, id)
+	}
+	js.all[body] = j
+	return j
+}
+
+func (js *jobs) enqueued(body string, id int64, acknowledged, kept bool) {
+	js.mu.Lock()
+	defer js.mu.Unlock()
+	j := js.note(body, id)
+	j.added, j.acknowledged, j.kept = time.Now(), acknowledged, kept
+}
+
+func (js *jobs) delivered(body string, id int64, done bool) {
+	js.mu.Lock()
+	defer js.mu.Unlock()
+	j := js.note(body, id)
+	j.done = j.done || done
+}
+
+// where returns the bodies of the jobs that no restore concerns, and for which a condition holds.
+func (js *jobs) where(holds func(*job) bool) (bodies []string) {
+	js.mu.Lock()
+	defer js.mu.Unlock()
+	for body, j := range js.all {
+		if j.kept && holds(j) {
+			bodies = append(bodies, body)
+		}
+	}
+	return bodies
+}
+
+// remembered returns the number of jobs for which Enqueue has left a key and a lease, which deduplicate for two minutes.
+// Those of a job with only an Idempotency-Key last for half an hour, which exceeds a run.
+func (js *jobs) remembered() int {
+	recent := js.where(func(j *job) bool { return j.acknowledged && time.Since(j.added) < 2*time.Minute })
+	return len(recent) + int(js.withHeader.Load())
+}
+
+func (js *jobs) checkOnce() error {
+	if twice := js.where(func(j *job) bool { return len(j.ids) > 1 }); len(twice) > 0 {
+		return fmt.Errorf("these jobs were added twice: %v", twice)
+	}
+	return nil
+}
+
+// doneCheck returns a check that the jobs that are waiting now have been done.
+func (js *jobs) doneCheck() func() error {
+	isWaiting := func(j *job) bool { return j.acknowledged && !j.done }
+	earlier := js.where(isWaiting)
+	return func() error {
+		left := slices.DeleteFunc(js.where(isWaiting), func(body string) bool { return !slices.Contains(earlier, body) })
+		if len(left) > 0 {
+			return fmt.Errorf("these jobs are not done: %v", left)
+		}
+		return nil
+	}
+}
+
+// lockHolders remembers the last holder of the lock.
+type lockHolders struct {
+	mu   sync.Mutex
+	last holder
+}
+
+type holder struct {
+	process *process
+	holding context.Context // ends when the holder stops its work
+	token   int64
+	era     int64
+}
+
+func (h holder) isActive() bool { return h.holding.Err() == nil && !h.process.isKilled() }
+
+func (l *lockHolders) acquired(next holder) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !next.isActive() {
+		return nil
+	}
+	last := l.last
+	l.last = next
+	switch {
+	case last.process == nil || last.era != next.era:
+	case last.isActive():
+		return fmt.Errorf("%s got the lock while %s holds it", next.process.name, last.process.name)
+	case next.token <= last.token:
+		return fmt.Errorf("the token %d follows %d", next.token, last.token)
+	}
+	return nil
+}

@@ -1,0 +1,181 @@
+package world
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/test/internal/model"
+)
+
+// A protocol is a way to send generated requests.
+type protocol interface {
+	name() string
+
+	// generate returns a request that the protocol can express.
+	generate(*model.Generator, *rand.Rand) call
+}
+
+// A call is a request, as the model sees it, and the function that sends it. A nil result is an unknown outcome.
+type call struct {
+	request proto.Message
+	send    func(context.Context) (*model.Result, error)
+}
+
+// A watchProtocol also has watches.
+type watchProtocol interface {
+	// adapt removes from a request what the protocol cannot express. render is for model.Ledger.Watch.
+	adapt(q *pb.WatchCreateRequest, revision int64) (render func([]*mvccpb.Event) []*mvccpb.Event)
+
+	// watch passes on the responses until ctx ends or the watch fails.
+	watch(ctx context.Context, q *pb.WatchCreateRequest, receive func(*pb.WatchResponse)) error
+}
+
+// A session is a user of a protocol, whose requests are checked.
+type session struct {
+	*process
+	protocol protocol
+	client   model.Client
+}
+
+func (p *process) newSession(user string, via protocol) session {
+	return session{p, via, model.Client{Name: user + " at " + p.name, Protocol: via.name(), Access: p.w.accessOf(user)}}
+}
+
+func (w *world) newRandom() *rand.Rand { return rand.New(rand.NewPCG(w.Seed, uint64(w.unique.Add(1)))) }
+
+func (s session) generator(g *generation, random *rand.Rand) *model.Generator {
+	return g.Generator(random, s.client.Access, func() string { return s.w.newName("v") })
+}
+
+// sendOne sends a request, and reports whether it has a response.
+func (s session) sendOne(ctx context.Context, random *rand.Rand, generate func(*model.Generator) call) bool {
+	g := s.w.history.latest()
+	c := generate(s.generator(g, random))
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	o := g.Begin(s.client, c.request)
+	result, err := c.send(ctx)
+	if g.isCurrent() {
+		g.End(o, result)
+	}
+	if result == nil {
+		s.logf("%v: %v", o, err)
+	}
+	return result != nil && err == nil
+}
+
+// send sends rounds of generated requests from several goroutines.
+func (s session) send(ctx context.Context, senders, rounds int) {
+	var all sync.WaitGroup
+	for range senders {
+		random := s.w.newRandom()
+		all.Go(func() {
+			for i := 0; i < rounds && ctx.Err() == nil; i++ {
+				s.sendOne(ctx, random, func(g *model.Generator) call { return s.protocol.generate(g, random) })
+			}
+		})
+	}
+	all.Wait()
+}
+
+// watch runs a generated watcher until ctx ends or it fails, if the protocol has watches.
+func (s session) watch(ctx context.Context, random *rand.Rand) {
+	via, ok := s.protocol.(watchProtocol)
+	if !ok {
+		return
+	}
+	g := s.w.history.latest()
+	q := s.generator(g, random).Watch()
+	watcher := g.Watch(s.client, q, via.adapt(q, g.Recorded()))
+	receive := func(r *pb.WatchResponse) {
+		if g.isCurrent() {
+			watcher.Receive(r)
+		}
+	}
+	s.endWatch(ctx, via.watch(ctx, q, receive), receive)
+}
+
+// endWatch checks the result of watchProtocol.watch.
+func (s session) endWatch(ctx context.Context, err error, receive func(*pb.WatchResponse)) {
+	if err != nil {
+		receive(&pb.WatchResponse{Canceled: true, CancelReason: err.Error()})
+	} else if ctx.Err() == nil {
+		s.w.broken(completeWatches, fmt.Errorf("the watch of %s (%s) has ended without an error", s.name, s.protocol.name()))
+	}
+	s.logf("the watch has ended: %v", err)
+}
+
+// visit runs generated watchers while it calls work.
+func (s session) visit(ctx context.Context, watchers int, work func()) {
+	watching, stop := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer stop()
+	for range watchers {
+		random := s.w.newRandom()
+		all.Go(func() { s.watch(watching, random) })
+	}
+	work()
+	if via, ok := s.protocol.(grpcProtocol); ok {
+		// A notification shows whether a watcher lacks its last events. The request blocks while there is no stream.
+		all.Go(func() { _ = via.watcher.RequestProgress(watching) })
+	}
+	time.Sleep(200 * time.Millisecond)
+}
+
+// runVisitors runs short processes of both teams, which use each protocol at each server.
+func (w *world) runVisitors() {
+	users, servers := []string{shopUser}, append(slices.Clone(memberNames), proxyName)
+	if w.has(withPasswords) {
+		users = append(users, shopUser, carelessName)
+	}
+	var visits sync.WaitGroup
+	defer visits.Wait()
+	w.load(w.ctx, time.Second, func(*rand.Rand) {
+		random := w.newRandom()
+		user, server := pick(random, users), w.machines[pick(random, servers)]
+		visits.Go(func() {
+			_ = w.machines[scriptName].start().run(func(p *process) error {
+				ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
+				defer cancel()
+				return p.visit(ctx, random, user, server)
+			})
+		})
+	})
+}
+
+// visit is the main function of a visitor. It sends fewer requests over HTTP, since each needs a connection.
+func (p *process) visit(ctx context.Context, random *rand.Rand, user string, server *machine) error {
+	var via protocol
+	rounds := 3
+	switch web := p.newHTTPClient(server, user); random.IntN(8) {
+	case 0:
+		via = apiProtocol{web}
+	case 1:
+		via = v2Protocol{web, p.w.accessOf(user)}
+	case 2, 3:
+		via = gatewayProtocol{web}
+	case 4, 5:
+		c, err := p.connectPlain(ctx, user, pick(random, [][]string{p.endpoints(), {server.url(clientPort)}}))
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		via, rounds = newGRPCProtocol("etcd", c, c.Watcher), 12
+	default:
+		c := p.connect(user)
+		defer c.Close()
+		via, rounds = newClientProtocol(c), 12
+	}
+	s := p.newSession(user, via)
+	s.visit(ctx, 2, func() { s.send(ctx, 4, rounds) })
+	return nil
+}
