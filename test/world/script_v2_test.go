@@ -92,7 +92,7 @@ func (v v2Protocol) read(key []byte, random *rand.Rand) call {
 		q.Key, q.RangeEnd = directoryOf(key)
 	}
 	line := fmt.Sprintf("GET /v2/keys%s?quorum=%t&recursive=%t", q.Key, !q.Serializable, q.RangeEnd != nil)
-	return call{q, v.sender(line, "", func(o model.Outcome) string {
+	return call{q, v.sender(line, "", v.access.Read, func(o model.Outcome) string {
 		return cmp.Or(v2Text(o.Response.(*pb.RangeResponse).Kvs...), fmt.Sprint(v2NotFound))
 	})}
 }
@@ -122,7 +122,7 @@ func (v v2Protocol) write(key []byte, stored *mvccpb.KeyValue, value []byte, ran
 		require("prevExist", false, model.Compare(key, pb.Compare_VERSION, nil, 0))
 		mismatch = v2Exists
 	}
-	return call{q, v.sender(line, body, func(o model.Outcome) string {
+	return call{q, v.sender(line, body, v.access.Write, func(o model.Outcome) string {
 		txn := o.Response.(*pb.TxnResponse)
 		switch r := txn.Responses[0]; {
 		case txn.Succeeded:
@@ -135,7 +135,7 @@ func (v v2Protocol) write(key []byte, stored *mvccpb.KeyValue, value []byte, ran
 }
 
 // sender returns the function that sends a request. The text of a result is its error code, or its files.
-func (v v2Protocol) sender(line, body string, render func(model.Outcome) string) func(context.Context) (*model.Result, error) {
+func (v v2Protocol) sender(line, body string, permitted []string, render func(model.Outcome) string) func(context.Context) (*model.Result, error) {
 	return func(ctx context.Context) (*model.Result, error) {
 		r, err := v.call(ctx, line, body)
 		var response v2Response
@@ -149,21 +149,17 @@ func (v v2Protocol) sender(line, body string, render func(model.Outcome) string)
 			return render(o)
 		}}
 		_, path, _ := strings.Cut(line, "/v2/keys")
+		isPermitted := v.access.Root || slices.ContainsFunc(permitted, func(prefix string) bool { return strings.HasPrefix(path, prefix) })
 		switch code := response.ErrorCode; {
 		case err == nil:
 			result.Text, result.Changed = v2Text(response.Node.files()...)+v2Text(response.PrevNode.files()...), response.Action != "get"
-		case code == v2Unauthorized && !v.owns(path):
+		case code == v2Unauthorized && !isPermitted: // a failed login has the same code
 			result.Revision = 0
 		case code != v2NotFound && code != v2CompareFailed && code != v2Exists:
 			return nil, err
 		}
 		return result, err
 	}
-}
-
-// owns reports whether the user may read a path. Only a failed login then explains v2Unauthorized for a read.
-func (v v2Protocol) owns(path string) bool {
-	return v.access.Root || slices.ContainsFunc(v.access.Read, func(prefix string) bool { return strings.HasPrefix(path, prefix) })
 }
 
 // adapt selects a directory. A wait returns only the first change of a revision.

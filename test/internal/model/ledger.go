@@ -241,11 +241,15 @@ func (l *Ledger) check(o *Operation, last int64) {
 		first = min(o.floor, last)
 	}
 	withLease, without := false, false
-	for revision := last; revision >= first && !(without && (withLease || o.lease == nil)); revision-- {
+	for revision := last; revision >= first; revision-- {
 		for _, c := range o.possibilities(revision) {
 			if outcome := l.store.execute(o.request, c); r.matches(outcome) && equalEvents(outcome.Events, events) {
 				withLease, without = withLease || c.leaseTTL != 0, without || c.leaseTTL == 0
 			}
+		}
+		// Only a write can fit with its lease at one revision, and without it at another.
+		if (withLease || without) && (o.lease == nil || !o.writesKeys()) {
+			break
 		}
 	}
 	if !withLease && !without {
