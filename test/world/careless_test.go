@@ -36,13 +36,11 @@ func (w *world) runCareless(_ string, length time.Duration) {
 				_, _ = c.Put(ctx, w.newName(own), "leaked", clientv3.WithLease(lease.ID))
 			}
 			_, _ = c.Put(ctx, w.newName(own), "leaked")
-			if random.IntN(10) == 0 {
+			if random.IntN(3) == 0 {
 				c.Watch(running, own, clientv3.WithPrefix())
 			}
-			s.visit(ctx, 1, func() {
-				s.send(ctx, 2, 2)
-				w.broken(separateTeams, trespass(ctx, c, random))
-			})
+			w.broken(separateTeams, trespass(ctx, c, random))
+			s.visit(ctx, 1, func() { s.send(ctx, 2, 2) })
 		})
 		return nil
 	})

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	recipe "github.com/kvorum/kvorum/internal/recipe/release"
 )
@@ -106,33 +107,43 @@ func (s settings) checkWhole() error {
 	return nil
 }
 
-// editFolder keeps changing the folder without a release, so that a stale copy differs. It also completes a release that a
-// fault has left partly written, as "release list" advises.
+// editFolder changes the folder without a release, so that a stale copy differs.
 func (w *world) editFolder() {
-	w.repeat(w.ctx, 10*time.Second, func(random *rand.Rand) {
-		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-		defer cancel()
-		ops := []clientv3.Op{clientv3.OpPut(folderPrefix+"edit", w.newName("edit"))}
-		if random.IntN(8) == 0 {
-			ops = append(ops, clientv3.OpDelete(folderPrefix+pick(random, []string{"flags/", "flags/eu/"}), clientv3.WithPrefix()))
-		} else {
-			for _, i := range random.Perm(len(editedNames))[:random.IntN(4)] {
-				key := folderPrefix + editedNames[i]
-				ops = append(ops, pick(random, []clientv3.Op{
-					clientv3.OpDelete(key), clientv3.OpPut(key, ""), clientv3.OpPut(key, w.newName("on")), clientv3.OpPut(key, w.newName("two\nlines")),
-				}))
-			}
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	random, ops := w.newRandom(), []clientv3.Op{clientv3.OpPut(folderPrefix+"edit", w.newName("edit"))}
+	if random.IntN(8) == 0 {
+		ops = append(ops, clientv3.OpDelete(folderPrefix+pick(random, []string{"flags/", "flags/eu/"}), clientv3.WithPrefix()))
+	} else {
+		for _, i := range random.Perm(len(editedNames))[:random.IntN(4)] {
+			key, value := folderPrefix+editedNames[i], pick(random, []string{"", w.newName("on"), w.newName("two\nlines")})
+			ops = append(ops, pick(random, []clientv3.Op{clientv3.OpDelete(key), clientv3.OpPut(key, value), clientv3.OpPut(key, value)}))
 		}
-		_, _ = w.observer.Txn(ctx).Then(ops...).Commit() // the checker reads what is stored
-		if number := w.unfinishedRelease(ctx); number != 0 {
-			w.operate(shopUser, "", "release rollback %s %d", folderPrefix, number)
+	}
+	_, _ = w.observer.Txn(ctx).Then(ops...).Commit() // the checker reads what is stored
+}
+
+// maintainFolder keeps editing the folder. It also completes each release that a fault has left partly written, as
+// "release list" advises.
+func (w *world) maintainFolder() {
+	w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) {
+		w.editFolder()
+		for _, prefix := range []string{folderPrefix, subfolderPrefix} {
+			if number := w.unfinishedRelease(prefix); number != 0 {
+				w.operate(shopUser, "", "release rollback %s %d", prefix, number)
+			}
 		}
 	})
 }
 
-// unfinishedRelease returns the number of the release that is only partly written, or 0.
-func (w *world) unfinishedRelease(ctx context.Context) int64 {
-	folder := recipe.Folder{Store: cluster.Of(w.observer.Etcd()).Store, Prefix: folderPrefix, Timeout: requestTimeout}
+// unfinishedRelease returns the number of a folder's release that is only partly written, or 0.
+func (w *world) unfinishedRelease(prefix string) int64 {
+	if w.Limits[knob.ReleaseStep.Name] == 0 {
+		return 0 // each release fits into one transaction
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	folder := recipe.Folder{Store: cluster.Of(w.observer.Etcd()).Store, Prefix: prefix, Timeout: requestTimeout}
 	if list, err := folder.List(ctx); err == nil && list.Unfinished {
 		return list.Current
 	}
@@ -140,13 +151,13 @@ func (w *world) unfinishedRelease(ctx context.Context) int64 {
 }
 
 // checkSettings returns an error unless a machine has the whole content of the folder, or that with a current candidate.
-func (w *world) checkSettings(ctx context.Context, machine string, got, folder settings) error {
+func (w *world) checkSettings(machine string, got, folder settings) error {
 	_, isCandidate := w.releases.candidates.Load(got.version())
 	switch {
 	case maps.Equal(got, folder):
 	case isCandidate && maps.Equal(got, w.withRelease(folder, got.version())):
 	case isCandidate && kindOf(got.version()) != goodRelease: // its service may be unable to load later edits
-	case w.unfinishedRelease(ctx) != 0: // machines have all of it, and the folder has not
+	case w.unfinishedRelease(folderPrefix) != 0: // machines have all of it, and the folder has not
 	default:
 		return fmt.Errorf("%s has %v, but the folder has %v", machine, got, folder)
 	}

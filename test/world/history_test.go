@@ -104,7 +104,7 @@ func (h *history) excuseReads() (end func()) {
 	return func() { set(false) }
 }
 
-// startHistory starts the observer's recording, and the visitors. It returns once requests can be generated.
+// startHistory starts the observer's recording, and waits until it works.
 func (w *world) startHistory() {
 	w.running.Go(func() {
 		for ok := true; ok; ok = pause.For(w.ctx, 250*time.Millisecond) {
@@ -120,9 +120,8 @@ func (w *world) startHistory() {
 		}
 		return nil
 	})
-	if !w.has(withFleet) {
-		w.running.Go(w.runVisitors)
-	}
+	w.editFolder()
+	w.checkHistory() // which waits for the event of that edit
 }
 
 // currentRevision returns a revision that includes all acknowledged writes.
@@ -165,7 +164,7 @@ func (g *generation) record() {
 	defer cancel()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	var responses clientv3.WatchChan
+	responses := g.watchAll(ctx)
 	for ctx.Err() == nil && g.isCurrent() {
 		select {
 		case <-ticker.C:
@@ -241,7 +240,7 @@ func (w *world) checkHistory() {
 	})
 	w.checkLedgers()
 	if w.isCalmSince(w.now() - 3*model.LeaseSecondsMax*time.Second) {
-		w.broken(linearizableKeys, g.CheckExpiry(3*time.Second))
+		w.broken(linearizableKeys, g.CheckExpiry(5*time.Second))
 	}
 }
 

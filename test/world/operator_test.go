@@ -37,6 +37,10 @@ func (p *process) command(ctx context.Context, user, input string, args ...strin
 	if p.w.has(withPasswords) {
 		args = append(args, "--user="+user+":"+p.w.passwordOf(user))
 	}
+	if p.usesTLS() {
+		files := p.w.tlsFiles()
+		args = append(args, "--cacert="+files.CA, "--cert="+files.Cert, "--key="+files.Key)
+	}
 	var stdout, stderr bytes.Buffer
 	root := ctl.New("kvorum")
 	root.SetArgs(args)
@@ -59,8 +63,19 @@ func (w *world) operate(user, input, format string, args ...any) (output string,
 	})
 	if err != nil {
 		w.logf("kvorum %s: %v", line, err)
+	} else {
+		w.tally.add(succeeded+commandName(line), 1)
 	}
 	return output, err
+}
+
+// commandName returns the first word of a line, or the first two if the command has subcommands that steps use.
+func commandName(line string) string {
+	words := strings.Fields(line)
+	if words[0] == "release" || words[0] == "member" {
+		return words[0] + " " + words[1]
+	}
+	return words[0]
 }
 
 // insist repeats a command of root until it has succeeded, perhaps in an earlier attempt.

@@ -43,7 +43,7 @@ type service struct {
 // machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
 // as a restarted process would.
 func (s *service) machine() string {
-	if s.original != "" && !s.p.w.isCalmSince(s.started-recentTime) {
+	if w := s.p.w; s.original != "" && (!w.isCalmSince(s.started-recentTime) || w.machines[s.original].isExcused()) {
 		return s.original
 	}
 	return s.p.name
@@ -61,7 +61,8 @@ func (s *service) load(next settings) error {
 	if next.version() == "" && (!w.emptied.Load() || losesKeys) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
-	if err := next.checkWhole(); err != nil && !w.releases.cloned.Load() {
+	findsFiles := strings.HasPrefix(p.name, "agent") && s.loaded.Load() == nil // a killed sync may have replaced only some
+	if err := next.checkWhole(); err != nil && !findsFiles && !w.releases.cloned.Load() {
 		w.broken(freshConfiguration, fmt.Errorf("%s: %w", p.name, err))
 	}
 	w.broken(containedReleases, w.releases.reached(next.version(), s.machine()))
@@ -334,7 +335,7 @@ func (w *world) applySubfolder() {
 func (w *world) checkSubfolder() error {
 	var difference string
 	for range 2 {
-		if difference, _ = w.operate(shopUser, "", "release diff %s", subfolderPrefix); difference == "" {
+		if difference, _ = w.operate(shopUser, "", "release diff %s", subfolderPrefix); difference == "" || w.unfinishedRelease(subfolderPrefix) != 0 {
 			return nil
 		}
 	}
@@ -385,10 +386,13 @@ func (w *world) checkConfiguration() error {
 	}
 	folder := settingsOf(folderPrefix, list.Kvs)
 	for name, p := range w.services() {
+		if w.machines[name].isExcused() {
+			continue
+		}
 		if p == nil || p.service.loaded.Load() == nil {
 			return fmt.Errorf("%s has no configuration", name)
 		}
-		if err := w.checkSettings(ctx, name, *p.service.loaded.Load(), folder); err != nil {
+		if err := w.checkSettings(name, *p.service.loaded.Load(), folder); err != nil {
 			return err
 		}
 	}

@@ -49,8 +49,6 @@ func (p *process) newSession(user string, via protocol) session {
 	return session{p, via, model.Client{Name: user + " at " + p.name, Protocol: via.name(), Access: p.w.accessOf(user)}}
 }
 
-func (w *world) newRandom() *rand.Rand { return rand.New(rand.NewPCG(w.Seed, uint64(w.unique.Add(1)))) }
-
 func (s session) generator(g *generation, random *rand.Rand) *model.Generator {
 	return g.Generator(random, s.client.Access, func() string { return s.w.newName("v") })
 }
@@ -133,6 +131,9 @@ func (s session) visit(ctx context.Context, watchers int, work func()) {
 
 // runVisitors runs short processes of both teams, which use each protocol at each server.
 func (w *world) runVisitors() {
+	if w.has(withFleet) || !w.runs(keysWorkload) {
+		return
+	}
 	users, servers := []string{shopUser}, append(slices.Clone(memberNames), proxyName)
 	if w.has(withPasswords) {
 		users = append(users, shopUser, carelessName)
@@ -164,7 +165,7 @@ func (p *process) visit(ctx context.Context, random *rand.Rand, user string, ser
 	case 2, 3:
 		via = gatewayProtocol{web}
 	case 4, 5:
-		c, err := p.connectPlain(ctx, user, pick(random, [][]string{p.endpoints(), {server.url(clientPort)}}))
+		c, err := p.connectPlain(ctx, user, pick(random, [][]string{p.w.memberURLs(clientPort), {server.url(clientPort)}}))
 		if err != nil {
 			return err
 		}

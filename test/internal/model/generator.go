@@ -88,10 +88,10 @@ func (g *Generator) Request() proto.Message {
 	return g.Compaction()
 }
 
-// Compaction returns a compaction of recorded revisions, so it cannot end the watch that records them.
+// Compaction returns a compaction before the last recorded revision, so it cannot end the watch that records them.
 func (g *Generator) Compaction() *pb.CompactionRequest {
 	g.refresh()
-	return &pb.CompactionRequest{Revision: min(g.someRevision(), g.ledger.Recorded()), Physical: g.oneIn(3)}
+	return &pb.CompactionRequest{Revision: max(1, min(g.someRevision(), g.ledger.Recorded()-1)), Physical: g.oneIn(3)}
 }
 
 // prefix returns one of the ledger's prefixes, most often the first that the user may read.

@@ -138,8 +138,8 @@ func (o *Operation) isLinearizable() bool {
 		return !q.Serializable
 	case *pb.TxnRequest:
 		return slices.ContainsFunc(slices.Concat(q.Success, q.Failure), func(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() })
-	case *pb.LeaseKeepAliveRequest, *pb.LeaseTimeToLiveRequest:
-		return false // the member consults its own state, and the leader only for the time
+	case *pb.LeaseKeepAliveRequest:
+		return false // the member checks the permission in its own state
 	}
 	return true
 }
