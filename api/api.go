@@ -38,6 +38,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
@@ -357,7 +358,7 @@ func (a *API) Register(s v3.Registrar) { v3.Register(a.services(), a.gate, a.cal
 func (a *API) services() v3.Options {
 	return v3.Options{
 		RequestBytesMax:  a.options.RequestBytesMax,
-		ResponseBytesMax: a.MessageBytesMax(),
+		ResponseBytesMax: knob.Apply(knob.WatchPiece, a.MessageBytesMax()),
 		LeaseSecondsMin:  a.options.LeaseSecondsMin,
 		StrictReconfig:   !a.options.LaxReconfig,
 		PeersUseTLS:      a.options.PeersUseTLS,

@@ -28,7 +28,7 @@ func newLimit(name string) *Limit {
 var (
 	WatchQueue    = newLimit("watch-queue-events")   // beyond it, a stream drops events and reads history
 	WatchRecent   = newLimit("watch-recent-bytes")   // older history is read from the table
-	WatchPiece    = newLimit("watch-piece-bytes")    // of one piece of history
+	WatchPiece    = newLimit("watch-piece-bytes")    // of one piece of history, and of a fragment
 	WatchRevision = newLimit("watch-revision-bytes") // a larger revision is encoded while it is sent
 	RangeWhole    = newLimit("range-whole-bytes")    // a larger response is encoded while it is sent
 	RangePiece    = newLimit("range-piece-keys")     // of the first piece of RangeStream
