@@ -15,6 +15,11 @@
 //
 // A cutover moves all clients to a standby 100 ms away, by an orderly or a forced promotion, and then back.
 //
+// Requests for keys, transactions, leases, compactions and watches are generated, and package model checks each response
+// and event, including the refusals of permissions. The programs send them through package client. Short-lived visitors of
+// both teams also use etcd's client, the JSON gateway, /api/v1 and the v2 API, at each member and at the proxy. Releases
+// and edits of the folder are generated too, and each machine must end up with exactly its keys.
+//
 // Scripts use the same keys, lock and queue through the commands, /api/v1, the v2 API and the JSON gateway, so the same
 // checkers apply to them. The operator's routines, in testdata/routines.txt, cover most other commands and routes. They
 // run during faults too, but must have their results only a minute later, so one that fails is repeated at the end.
