@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/test/internal/model"
 )
 
@@ -66,6 +67,7 @@ func (s session) sendOne(ctx context.Context, random *rand.Rand, generate func(*
 	}
 	if result == nil {
 		s.logf("%v: %v", o, err)
+		pause.For(ctx, 200*time.Millisecond) // or else errors that come at once would multiply the load
 	}
 	return result != nil && err == nil
 }
@@ -153,10 +155,11 @@ func (w *world) runVisitors() {
 	})
 }
 
-// visit is the main function of a visitor. It sends fewer requests over HTTP, since each needs a connection.
+// visit is the main function of a visitor. Concurrent calls of gRPC are cheap, because they share packets and rounds
+// of Raft. It sends fewer over HTTP, since each needs a connection.
 func (p *process) visit(ctx context.Context, random *rand.Rand, user string, server *machine) error {
 	var via protocol
-	rounds := 3
+	senders, rounds := 4, 6
 	switch web := p.newHTTPClient(server, user); random.IntN(8) {
 	case 0:
 		via = apiProtocol{web}
@@ -170,13 +173,13 @@ func (p *process) visit(ctx context.Context, random *rand.Rand, user string, ser
 			return err
 		}
 		defer c.Close()
-		via, rounds = newGRPCProtocol("etcd", c, c.Watcher), 12
+		via, senders, rounds = newGRPCProtocol("etcd", c, c.Watcher), 16, 50
 	default:
 		c := p.connect(user)
 		defer c.Close()
-		via, rounds = newClientProtocol(c), 12
+		via, senders, rounds = newClientProtocol(c), 16, 50
 	}
 	s := p.newSession(user, via)
-	s.visit(ctx, 2, func() { s.send(ctx, 4, rounds) })
+	s.visit(ctx, 2, func() { s.send(ctx, senders, rounds) })
 	return nil
 }
