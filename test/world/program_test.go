@@ -103,7 +103,8 @@ func (p *program) watch(ctx context.Context) error {
 		}
 		check := p.w.watchGenerations(s.client, q)
 		s.endWatch(ctx, via.watch(ctx, q, func(r *pb.WatchResponse) {
-			if check(r); len(r.Events) > 0 {
+			check(r)
+			if len(r.Events) > 0 {
 				p.succeed("watch")
 			}
 		}), check)

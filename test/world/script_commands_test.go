@@ -40,7 +40,8 @@ func (c commandProtocol) generate(g *model.Generator, random *rand.Rand) call {
 		return c.call(q, new(pb.DeleteRangeResponse), arguments([]string{"del", string(q.Key), string(q.RangeEnd)}, map[string]any{"prev-kv": q.PrevKv}))
 	case 1, 2:
 		q := g.Put()
-		if q.Value = nil; !q.IgnoreValue {
+		q.Value = nil
+		if !q.IgnoreValue {
 			q.Value = g.Value()
 		}
 		return c.call(q, new(pb.PutResponse), arguments([]string{"put", string(q.Key), string(q.Value)}, map[string]any{
@@ -50,7 +51,8 @@ func (c commandProtocol) generate(g *model.Generator, random *rand.Rand) call {
 		return c.swap(g)
 	}
 	q, consistency := g.Range(), "l"
-	if q.CountOnly = false; q.Serializable {
+	q.CountOnly = false
+	if q.Serializable {
 		consistency = "s"
 	}
 	return c.call(q, new(pb.RangeResponse), arguments([]string{"get", string(q.Key), string(q.RangeEnd)}, map[string]any{

@@ -93,7 +93,8 @@ func (g gatewayProtocol) watch(ctx context.Context, q *pb.WatchCreateRequest, re
 		if err := decodeLine(lines, r); err != nil {
 			return err
 		}
-		if receive(r); r.Canceled {
+		receive(r)
+		if r.Canceled {
 			return errors.New("the server has canceled it")
 		}
 	}

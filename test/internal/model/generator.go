@@ -178,7 +178,8 @@ func (g *Generator) Put() *pb.PutRequest {
 // Delete returns a deletion. Most have one key, so that the store stays full.
 func (g *Generator) Delete() *pb.DeleteRangeRequest {
 	q := &pb.DeleteRangeRequest{PrevKv: g.oneIn(2)}
-	if q.Key, _ = g.Key(); g.oneIn(3) {
+	q.Key, _ = g.Key()
+	if g.oneIn(3) {
 		q.Key, q.RangeEnd = g.span()
 	}
 	return q

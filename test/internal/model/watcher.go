@@ -132,7 +132,8 @@ func (w *Watcher) expected(first, last int64) (all []*mvccpb.Event) {
 			if !inRange(e.Kv.Key, q.Key, q.RangeEnd) || slices.Contains(q.Filters, filter) {
 				continue
 			}
-			if e = (&mvccpb.Event{Type: e.Type, Kv: e.Kv}); q.PrevKv {
+			e = &mvccpb.Event{Type: e.Type, Kv: e.Kv}
+			if q.PrevKv {
 				e.PrevKv = s.at(c.revision - 1)[string(e.Kv.Key)]
 			}
 			events = append(events, e)
