@@ -262,6 +262,12 @@ func breakMachine(w *world, target string, _ time.Duration) {
 
 func release(w *world, kind string, length time.Duration) { w.rollOut(w.newName(kind), length) }
 
+func compact(w *world, _ string, _ time.Duration) {
+	w.compactions.Add(1)
+	defer w.compactions.Add(1)
+	w.compactHistory()
+}
+
 // exhaustQuota gives a prefix of the shop a quota that it has already exceeded.
 func exhaustQuota(w *world, prefix string, length time.Duration) {
 	w.insist("", "quota set %s --bytes 1", prefix)

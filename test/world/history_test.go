@@ -259,10 +259,8 @@ func (w *world) watchGenerations(c model.Client, q *pb.WatchCreateRequest) (rece
 	}
 }
 
-// compact sends generated compactions, and then compacts all recorded revisions with the command.
-func compact(w *world, _ string, _ time.Duration) {
-	w.compactions.Add(1)
-	defer w.compactions.Add(1)
+// compactHistory sends generated compactions, and then compacts all recorded revisions with the command.
+func (w *world) compactHistory() {
 	_ = w.machines[operatorName].start().run(func(p *process) error {
 		c := p.connect(rootUser)
 		defer c.Close()

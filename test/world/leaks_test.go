@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/queuelease"
 )
@@ -336,7 +337,8 @@ func (w *world) monitorTraffic(ctx context.Context) {
 	isDown := func(m *machine) bool { return m.isMute() || m.down.Load() > 0 }
 	for ctx.Err() == nil {
 		w.countTraffic(ctx, "failing", failingPacketsMax, func(m *machine) bool {
-			hasLoad := m.name == proxyName || slices.Contains(w.programNames(), m.name)
+			hasLoad := m.name == proxyName || slices.Contains(w.programNames(), m.name) ||
+				w.Limits[knob.ReleaseStep.Name] > 0 // each of the many transactions of a release makes its followers read
 			// In other outages, such as that of a quota, many requests of the load succeed.
 			return m.down.Load() == 0 && (m.isMute() || w.countMembers(isDown) > 1 || !hasLoad && w.isOut())
 		})

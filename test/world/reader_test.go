@@ -130,7 +130,8 @@ func (r slowReader) readEvents(stream pb.Watch_WatchClient) error {
 		}
 		var pairs []*mvccpb.KeyValue
 		for i, e := range response.Events {
-			if pairs = append(pairs, e.Kv); i == len(response.Events)-1 || response.Events[i+1].Kv.ModRevision != e.Kv.ModRevision {
+			pairs = append(pairs, e.Kv)
+			if i == len(response.Events)-1 || response.Events[i+1].Kv.ModRevision != e.Kv.ModRevision {
 				r.expect(completeWatches, pairs, version)
 				pairs = nil
 				version++
