@@ -338,7 +338,7 @@ func (w *world) monitorTraffic(ctx context.Context) {
 	for ctx.Err() == nil {
 		w.countTraffic(ctx, "failing", failingPacketsMax, func(m *machine) bool {
 			hasLoad := m.name == proxyName || slices.Contains(w.programNames(), m.name) ||
-				w.Limits[knob.ReleaseStep.Name] > 0 // each of the many transactions of a release makes its followers read
+				w.Limits[knob.ReleaseStep.Name]+w.Limits[knob.ViewPage.Name] > 0 // a follower then needs requests for each key
 			// In other outages, such as that of a quota, many requests of the load succeed.
 			return m.down.Load() == 0 && (m.isMute() || w.countMembers(isDown) > 1 || !hasLoad && w.isOut())
 		})
