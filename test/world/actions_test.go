@@ -271,11 +271,7 @@ func rollBack(w *world, number string, _ time.Duration) {
 func compact(w *world, _ string, _ time.Duration) {
 	w.compactions.Add(1)
 	defer w.compactions.Add(1)
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-	defer cancel()
-	if r, err := w.observer.Get(ctx, keysPrefix); err == nil {
-		w.operate(rootUser, "", "compaction %d", r.Header.Revision)
-	}
+	w.compactHistory()
 }
 
 // exhaustQuota gives a prefix of the shop a quota that it has already exceeded.

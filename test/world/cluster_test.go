@@ -48,7 +48,7 @@ func (w *world) runMember(p *process) error {
 		"--listen-client-urls=" + strings.Join(slices.Compact([]string{p.url(clientPort), advertised}), ","),
 		"--advertise-client-urls=" + advertised,
 		"--listen-peer-urls=" + p.url(peerPort),
-		"--auto-compaction-retention=5m", "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
+		fmt.Sprint("--auto-compaction-retention=", retention), "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
 		"--snapshot-count=500", "--snapshot-catchup-entries=100", // so that a member soon needs a snapshot
 	}
 	flags = slices.Concat(flags, w.followFlags(p), w.tlsFlags())

@@ -14,9 +14,9 @@ import (
 type guarantee int
 
 const (
-	linearizableKeys   guarantee = iota + 1 // history.checkLinearizable
-	writesOnce                              // history.checkWritesOnce
-	completeWatches                         // history.checkWatches
+	linearizableKeys   guarantee = iota + 1 // world.checkHistory
+	writesOnce                              // world.checkHistory
+	completeWatches                         // world.checkHistory, session.endWatch
 	oneLockHolder                           // lockHolders.acquired
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
@@ -24,7 +24,7 @@ const (
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
-	separateTeams                           // trespass, world.checkQuota
+	separateTeams                           // world.checkHistory, trespass, world.checkQuota
 	boundedGrowth                           // world.checkLeaks, world.monitorTraffic
 )
 
@@ -124,11 +124,10 @@ func (w *world) awaitRecovery() {
 	}
 }
 
-// checkBurst checks the guarantees after a burst. Linearizability has to wait until no request is in progress.
+// checkBurst checks the guarantees after a burst.
 func (w *world) checkBurst() {
 	w.awaitRecovery()
-	w.broken(writesOnce, w.history.checkWritesOnce())
-	w.broken(completeWatches, w.history.checkWatches())
+	w.checkHistory()
 	w.broken(jobsOnce, w.jobs.checkOnce())
 }
 
@@ -149,9 +148,7 @@ func (w *world) checkEnd() {
 func (w *world) checkAtRest() {
 	w.rest()
 	w.checkLeaks()
-	w.broken(writesOnce, w.history.checkWritesOnce())
-	w.broken(linearizableKeys, w.history.checkLinearizable())
-	w.broken(completeWatches, w.history.checkWatches())
+	w.checkHistory()
 	w.broken(jobsOnce, w.jobs.checkOnce())
 }
 

@@ -121,7 +121,7 @@ func (w *world) findCanary() (canary *machine) {
 		if p == nil || p.service.loaded.Load() == nil || p.lost.Load() {
 			continue
 		}
-		_, isCandidate := w.releases.candidates.Load(p.service.loaded.Load().Version)
+		_, isCandidate := w.releases.candidates.Load(p.service.loaded.Load().version())
 		if isCandidate && (canary == nil || w.reportName(name) < w.reportName(canary.name)) {
 			canary = p.machine
 		}

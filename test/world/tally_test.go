@@ -76,11 +76,8 @@ func (w *world) printTally() {
 
 func (w *world) tallyHistory() {
 	w.tally.add(checked+"jobs", int64(len(w.jobs.where(func(*job) bool { return true }))))
-	w.history.mu.Lock()
-	defer w.history.mu.Unlock()
-	w.tally.add(checked+"operations on keys", int64(len(w.history.operations)))
-	for _, r := range w.history.watches {
-		w.tally.add(checked+"events of watches", int64(len(r.events)))
+	for name, n := range w.history.counts() {
+		w.tally.add(checked+name, int64(n))
 	}
 }
 

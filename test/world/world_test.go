@@ -146,9 +146,10 @@ func (w *world) deploy() {
 	w.await(progress, recoveryTime, w.checkMembers)
 	w.provision()
 	w.observer = w.machines[observerName].start().connect(rootUser)
-	w.editFolder() // which opens the connections of the observer
+	w.startHistory() // which opens the connections of the observer
 	w.serverBaseline = w.sample(w.measureServers)
-	w.running.Go(func() { w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) { w.editFolder() }) })
+	w.running.Go(w.maintainFolder)
+	w.running.Go(w.runVisitors)
 	for _, name := range w.programNames() {
 		w.machines[name].supervise(w.runProgram)
 	}
