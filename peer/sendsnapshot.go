@@ -43,7 +43,7 @@ func (s *snapshotSender) enqueue(m *pb.Message) {
 
 func (s *snapshotSender) run(ctx context.Context) {
 	p, to := s.to.p, hex(s.to.id)
-	backoff := p.o.BackoffMin
+	backoff := p.o.backoff()
 	for {
 		select {
 		case <-ctx.Done():
@@ -65,7 +65,7 @@ func (s *snapshotSender) run(ctx context.Context) {
 		err := s.send(one, m)
 		p.metrics.snapshotsSending.With(to).Add(-1)
 		if err == nil {
-			backoff = p.o.BackoffMin
+			backoff.Reset()
 			p.metrics.snapshotsSent.With(to).Inc()
 			p.metrics.snapshotSendSeconds.With(to).Observe(time.Since(began).Seconds())
 			p.o.Logger.Info("sent snapshot", "peer-id", to, "took", time.Since(began))
@@ -74,8 +74,7 @@ func (s *snapshotSender) run(ctx context.Context) {
 			p.o.Logger.Warn("failed to send snapshot", "peer-id", to, "error", err)
 			// Back off before reporting the failure, because Raft requests the next snapshot as soon as SnapshotSent is
 			// called.
-			pause.For(one, p.o.jitter(backoff))
-			backoff = min(2*backoff, p.o.BackoffMax)
+			pause.For(one, p.o.jitter(backoff.Next()))
 		}
 		if errors.Is(err, errReplaced) {
 			p.o.Logger.Info("the snapshot transfer restarts, because raft has requested another one", "peer-id", to)

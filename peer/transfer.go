@@ -52,12 +52,12 @@ type transfer struct {
 	// Retry state, which is reset when a connection breaks after making progress.
 	broken   time.Time
 	brokenAt int64 // value of confirmed at that time
-	backoff  time.Duration
+	backoff  pause.Backoff
 }
 
 func newTransfer(ctx context.Context, to *member, m *pb.Message) *transfer {
 	return &transfer{
-		ctx: ctx, to: to, number: rand.Uint64() | 1, sum: xxhash.New(), backoff: to.p.o.BackoffMin,
+		ctx: ctx, to: to, number: rand.Uint64() | 1, sum: xxhash.New(), backoff: to.p.o.backoff(),
 		announce: &pb.Message{
 			Type: m.Type, From: m.From, To: m.To, Term: m.Term,
 			Snapshot: &pb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
@@ -255,7 +255,8 @@ func (t *transfer) pause(err error) error {
 		return err
 	}
 	if t.broken.IsZero() || t.confirmed > t.brokenAt {
-		t.broken, t.brokenAt, t.backoff = time.Now(), t.confirmed, o.BackoffMin
+		t.broken, t.brokenAt = time.Now(), t.confirmed
+		t.backoff.Reset()
 		o.Logger.Warn("lost the connection while sending a snapshot, which continues on the next one", "peer-id", hex(t.to.id), "error", err)
 	}
 	if leader := o.Leader(); leader != 0 && leader != o.ID {
@@ -264,8 +265,7 @@ func (t *transfer) pause(err error) error {
 	if time.Since(t.broken) > o.SnapshotPause {
 		return fmt.Errorf("peer: the snapshot could not be resumed within %v and restarts: %w", o.SnapshotPause, err)
 	}
-	pause.For(t.ctx, o.jitter(t.backoff))
-	t.backoff = min(2*t.backoff, o.BackoffMax)
+	pause.For(t.ctx, o.jitter(t.backoff.Next()))
 	return nil
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
 
 // usage holds the amounts of the resources that could leak, by name.
@@ -181,7 +181,7 @@ func (u usage) addStored(w *world) error {
 	var idLeases, idKeys int
 	u["leases"] = 0
 	for _, l := range leases.Leases {
-		if queuelease.ClassOf(int64(l.ID)) == queuelease.Producer {
+		if quotaclass.OfLease(int64(l.ID)) == quotaclass.ProducerLease {
 			idLeases++
 			continue
 		}

@@ -36,7 +36,7 @@ import (
 // Max is the longest TTL.
 const Max = 10 * 365 * 24 * time.Hour
 
-// The ID of a lease of this package consists of a mark and a hash. Package queuelease has other marks.
+// The ID of a lease of this package consists of a mark and a hash. Package quotaclass has other marks.
 const (
 	mark     = 0x6b7700
 	hashBits = 40
