@@ -27,8 +27,8 @@ const (
 	WorkerLease          // claims, and delays before a retry
 	ReleaseWatcher       // follows the state of a folder's releases
 
-	Classes      = ReleaseWatcher + 1     // their number
-	LeaseClasses = WorkerLease + 1 // the number of those that a lease can have
+	Classes      = ReleaseWatcher + 1 // their number
+	LeaseClasses = WorkerLease + 1    // the number of those that a lease can have
 )
 
 // The ID of a queue's lease consists of a mark plus the class, followed by random bits.
