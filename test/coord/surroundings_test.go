@@ -103,7 +103,9 @@ func TestRestart_EndsWaitsAndKeepsHolders(t *testing.T) {
 	worker.prints("cannot take jobs")
 	server.Run(t)
 	s.send("POST queues/q", "job\n", 201, "")
-	worker.prints("available again")
+	// The worker logs each cause of the outage. It may meet the server while that stops, while it is down, and while it starts.
+	for strings.Contains(worker.prints("cannot take jobs|available again"), "cannot take jobs") {
+	}
 	worker.prints("^job$")
 	s.run("kvorum del --prefix a/")
 	holder.ends(1, "the lock was lost")
