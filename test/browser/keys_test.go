@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/kvorumtest"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // put writes keys and returns the last revision.
@@ -374,6 +375,11 @@ func TestFolder_IsMovedExportedAndImported(t *testing.T) {
 	p.click("Review")
 	p.sees("2 keys will change")
 	p.click("Import")
+	wait.For(t, "the import", func() bool { // the message of the previous one may still be visible
+		_, version := value(t, c, "/config/motd")
+		return version > 0
+	})
+	p.seesNo("2 keys will change")
 	p.sees("2 changes written")
 	expect(t, c, "/config/db/port", "7432", 3)
 	expect(t, c, "/config/motd", "two\nlines", 1)
