@@ -163,12 +163,15 @@ func (p *page) seesNo(text string) {
 }
 
 // find is a JavaScript function that returns the visible and enabled control that has a text as its
-// name, or else the first whose name begins with it. An open dialog hides the controls behind it.
+// name, or else the first whose name begins with these words. An open dialog hides the controls behind it.
+// While the control with that exact name is disabled, it returns none, so that the caller waits for it.
 const find = `((text, kinds) => {
 	const root = [...document.querySelectorAll('dialog[open]')].at(-1) ?? document;
 	const name = e => e.getAttribute('aria-label') ?? (e.matches('input, textarea, select') ? e.labels?.[0]?.textContent : e.textContent) ?? '';
-	const usable = [...root.querySelectorAll(kinds)].filter(e => e.checkVisibility() && !e.disabled);
-	return usable.find(e => name(e).trim() === text) ?? usable.find(e => name(e).trim().startsWith(text));
+	const visible = [...root.querySelectorAll(kinds)].filter(e => e.checkVisibility());
+	const exact = visible.filter(e => name(e).trim() === text);
+	const begins = e => name(e).trim().startsWith(text) && !/^[a-z]{2}/.test(name(e).trim().slice(text.length - 1));
+	return (exact.length ? exact : visible.filter(begins)).find(e => !e.disabled);
 })`
 
 const controls = "button, a, [role=option], input[type=checkbox]"
