@@ -24,14 +24,15 @@ import (
 // doubled, until it is renewed. At least half of each term then counts against
 // an abandoned lease, and a stable leader writes nothing for renewed ones.
 type leaseTimers struct {
-	checkpointInterval time.Duration
-	byID               map[state.LeaseID]*leaseTimer
-	heap               timerHeap
-	staleCheckpoints   []state.LeaseID // leases whose checkpoints are outdated and must be removed
-	heldUntil          time.Duration   // no lease expires earlier (E4)
-	slowUntil          time.Duration   // no lease expires earlier, unless it is a whole TTL overdue (E5)
-	lateUntil          time.Duration   // no lease expires earlier, unless it is overdueMax overdue (E6)
-	resumed            time.Duration   // when the process last resumed from a suspension; 0: never
+	checkpointInterval  time.Duration
+	byID                map[state.LeaseID]*leaseTimer
+	heap                timerHeap
+	staleCheckpoints    []state.LeaseID // leases whose checkpoints are outdated and must be removed
+	heldUntil           time.Duration   // no lease expires earlier (E4)
+	slowUntil           time.Duration   // no lease expires earlier, unless it is a whole TTL overdue (E5)
+	lateUntil           time.Duration   // no lease expires earlier, unless it is overdueMax overdue (E6)
+	firstLate, lastLate time.Duration   // of the latest series of late renewals; 0: there was none
+	resumed             time.Duration   // when the process last resumed from a suspension; 0: never
 }
 
 type leaseTimer struct {
@@ -55,8 +56,12 @@ const never time.Duration = math.MaxInt64
 
 // Each late renewal delays expiries by latePause, and those delays add up to at most latePausesMax. So it takes ten late
 // renewals a second to keep them suspended.
+//
+// One client with many leases renews them all late after a pause of its own, but within a moment. In an overload, late renewals
+// keep arriving. So the sum starts with the limit lateBurstMax, which grows four times as fast as their series lasts.
 const (
 	latePause     = 100 * time.Millisecond
+	lateBurstMax  = time.Second
 	latePausesMax = 10 * time.Second
 	overdueMax    = time.Minute
 )
@@ -174,7 +179,12 @@ func (c *leaseTimers) noteLateness(now time.Duration, t *leaseTimer) {
 	isLate := t.ends-now < min(t.ttl/5, latePausesMax)
 	// A client that always renews at the last moment is not being delayed, so only the first of a series counts.
 	if isLate && !t.late {
-		c.lateUntil = min(max(c.lateUntil, now)+latePause, now+latePausesMax)
+		if c.lastLate == 0 || now-c.lastLate > latePausesMax {
+			c.firstLate = now
+		}
+		c.lastLate = now
+		limit := min(lateBurstMax+4*(now-c.firstLate), latePausesMax)
+		c.lateUntil = min(max(c.lateUntil, now)+latePause, now+limit)
 	}
 	t.late = isLate
 }

@@ -46,6 +46,9 @@ func TestLeaseTimers_WaitForRenewalsThatAreOnTheirWay(t *testing.T) {
 		"clients that always renew at the last moment": {
 			1000, func(i int, now time.Duration) bool { return now%(9*time.Second) == time.Duration(i%900)*step }, 35 * time.Second, 35 * time.Second,
 		},
+		"one client with many leases that pauses once": {
+			1000, func(_ int, now time.Duration) bool { return returning(0)(0, now) }, 35 * time.Second, 35 * time.Second,
+		},
 		"a fleet that returns over 30 s": {
 			3000, returning(step), 55 * time.Second, 70 * time.Second,
 		},
