@@ -21,6 +21,12 @@ import (
 // listNames is the average length of a name list. A stage with fewer machines has no lists.
 const listNames = 256
 
+// canariesMax is the largest stage whose machines report at once, instead of taking turns.
+const canariesMax = 200
+
+// isLarge reports whether the machines of the current stage take turns.
+func (r *rollout) isLarge() bool { return r.NameLists > 0 || len(r.Machines) > canariesMax }
+
 func (f Folder) listsKey(stage int) string { return f.key(fmt.Sprintf("%s%d/", nameKeys, stage)) }
 
 func (f Folder) listKey(stage, list int) string { return fmt.Sprint(f.listsKey(stage), list) }

@@ -18,7 +18,6 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
-	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // deniedInterval is the time between attempts to follow releases that the user may not read.
@@ -261,7 +260,7 @@ func (p *Participant) awaitRevision(ctx context.Context, revision int64) {
 // isCanary reports whether a running rollout has selected the machine, and only few others.
 func (p *Participant) isCanary() bool {
 	s, _ := p.get()
-	return s.selects(p.machine) && s.rollout.NameLists == 0 && !pace.Clients(len(s.rollout.Machines)).IsLarge()
+	return s.selects(p.machine) && !s.rollout.isLarge()
 }
 
 // setTitle records the result of a heartbeat, and reports whether Select may now have another result.

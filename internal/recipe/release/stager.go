@@ -15,7 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 const (
@@ -224,10 +223,9 @@ func (s *stager) confirm(ctx context.Context) error {
 // awaitRound waits until all selected machines have confirmed the round, or the limit has passed. The machines of a large stage
 // take turns, for as long as the members need. So there, the limit counts from the latest confirmation.
 func (s *stager) awaitRound(ctx context.Context) error {
-	isLarge := pace.Clients(len(s.rollout.Machines)).IsLarge()
 	fewest, since := math.MaxInt, time.Now()
 	return s.watch(ctx, math.MaxInt64, func(p Progress) bool {
-		if late := p.countLate(); isLarge && late < fewest {
+		if late := p.countLate(); s.rollout.isLarge() && late < fewest {
 			fewest, since = late, time.Now()
 		}
 		return p.IsConfirmed() || time.Since(since) >= s.Limit
