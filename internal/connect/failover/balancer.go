@@ -192,7 +192,7 @@ func (b *links) raceLocked(r *route, delay, interval time.Duration, isCharged bo
 	var timer *time.Timer
 	timer = time.AfterFunc(delay, func() {
 		p := b.pool.Load()
-		isAllowed := p != nil && p.opensSpares()
+		isAllowed := p != nil && p.timing().opensSpares
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		switch _, err := b.anyLocked(); {
@@ -207,10 +207,4 @@ func (b *links) raceLocked(r *route, delay, interval time.Duration, isCharged bo
 		}
 	})
 	r.race = timer
-}
-
-func (p *Pool) opensSpares() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.timingLocked().opensSpares
 }

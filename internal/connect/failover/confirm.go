@@ -26,7 +26,7 @@ func (p *Pool) unconfirmed(ctx context.Context, grace time.Duration) (avoid []*E
 	p.probeAllLocked() // during a long election none confirms, and only a probe distinguishes a waiting member from a frozen one
 	p.mu.Unlock()
 
-	checking, cancel := context.WithCancel(metadata.AppendToOutgoingContext(p.ctx, requestid.ConfirmHeader, "true"))
+	checking, cancel := context.WithCancel(metadata.AppendToOutgoingContext(requireLeader(p.ctx), requestid.ConfirmHeader, "true"))
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	defer time.AfterFunc(verifyTimeOf(ctx), cancel).Stop()

@@ -4,7 +4,7 @@
 //	F1: a request that may have been executed is repeated or abandoned only if it is safe to repeat. Request IDs
 //	    make that true for most writes.
 //	F2: a request is abandoned only after a probe has passed by a route that it can take instead.
-//	F3: a pool sends no probes while it is idle.
+//	F3: a pool sends no probes while it is idle, except to find the end of an outage that has suspended its calls.
 //	F4: a pool sends its requests to one lineage, and leaves that only after a survey (survey.go).
 //
 // # One state for each endpoint

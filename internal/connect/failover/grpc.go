@@ -48,15 +48,6 @@ func Pin(ctx context.Context, e *Endpoint) context.Context {
 	return context.WithValue(ctx, pinKey{}, pin{endpoint: e})
 }
 
-type backgroundKey struct{}
-
-// Background returns a context for gRPC calls that a client makes on its own, such as reports and reloads. All clients of a
-// large fleet make them at the same time, so they are often slow. They then go to the member that has responded last, and wait
-// longer before it is probed.
-func Background(ctx context.Context) context.Context {
-	return context.WithValue(ctx, backgroundKey{}, true)
-}
-
 type uncertainKey struct{}
 
 // TrackUncertain returns a context, and a function that reports whether a write with that context has failed although it
@@ -131,6 +122,7 @@ func (p *Pool) invoke(
 func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 	next.conn = next.request.conn
 	for series, attempts := newSeries(), 0; ; attempts++ {
+		p.awaitResumption(ctx)
 		mayMove, hasNext := p.prospects(ctx, &next)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
 		libraryRetries := !p.options.Proxy && len(p.Endpoints()) > 1

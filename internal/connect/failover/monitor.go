@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 )
@@ -26,11 +27,12 @@ func (p *Pool) monitorLocked(e *Endpoint) {
 	}
 }
 
-// monitor probes an endpoint for as long as calls are pending there.
+// monitor probes an endpoint for as long as calls are pending there, or may be suspended because of it.
 func (p *Pool) monitor(e *Endpoint) {
 	for wait := probeDelay; wait == 0 || pause.For(p.ctx, wait); {
 		p.mu.Lock()
-		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
+		suspends := p.budget.Suspension() != nil && e.probe != nil && !e.probe.passed()
+		busy, early := len(e.pending) > 0 || e.suspected || suspends, time.Until(p.nextProbeLocked(e))
 		e.monitored, e.suspected = busy, false
 		slack := p.timingLocked().slack
 		p.mu.Unlock()
@@ -56,7 +58,9 @@ func (p *Pool) monitor(e *Endpoint) {
 			p.mu.Unlock()
 		case failed != nil:
 			p.considerSpare(e, failed)
-			wait += p.budget.Spend(slack) // no endpoint works, so all clients are searching
+			if !failed.isRunning() {
+				wait += p.budget.Spend(slack) // no endpoint works, so all clients are searching
+			}
 		}
 	}
 }
@@ -68,6 +72,9 @@ func (p *Pool) leaveLocked(e *Endpoint) {
 		// An application's call has an endpoint probed early, when it may only be slow. Moving the background calls of a large
 		// fleet for that would overload the other members, so they keep their own patience.
 		if isSilent && time.Since(e.heard) < t.slackOf(c) {
+			return false
+		}
+		if c.background && t.waitsAtAll { // after an outage, the members do not all recover at the same moment
 			return false
 		}
 		return !c.needsNoLeader || isSilent
@@ -107,7 +114,11 @@ func (p *Pool) examine(ctx context.Context, e *Endpoint) (failed *probe, leave b
 	}
 
 	p.mu.Lock()
-	isQueued := own.isRunning() && p.stateLocked(e) < silent // behind other traffic
+	isQueued := own.isRunning() && !own.awaitsLeader && p.stateLocked(e) < silent // behind other traffic
+	// Other failures, such as those of a standby cluster or a learner, say nothing about background calls.
+	if !isQueued && !p.options.Proxy && (own.isRunning() || isFault(own.err, fault.NoLeader)) {
+		p.budget.Suspend() // until any endpoint passes
+	}
 	p.mu.Unlock()
 	if isQueued {
 		return nil, false

@@ -51,6 +51,7 @@ type Pool struct {
 		checked   wake.Notifier // notified when a check has another result than the one before
 		probed    wake.Notifier // notified when a probe ends
 		learners  learnerSeries
+		spared    time.Time     // when considerSpare last opened a connection
 		period    time.Duration // see situation
 		turn      int           // index at which the endpoint search for a gRPC call begins
 		current   int           // index at which the endpoint search for an HTTP request begins
@@ -139,7 +140,7 @@ type callKey struct{}
 
 // newCall begins an attempt. The caller must pass it to finish.
 func (p *Pool) newCall(ctx context.Context, next plan, mayAbandon bool) *call {
-	c := &call{plan: next, pool: p, background: ctx.Value(backgroundKey{}) != nil}
+	c := &call{plan: next, pool: p, background: isBackground(ctx)}
 	c.pin, _ = ctx.Value(pinKey{}).(pin)
 	if mayAbandon {
 		ctx, c.abandon = context.WithCancelCause(ctx)
@@ -231,7 +232,7 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 	if err == nil {
 		e.heard = time.Now()
 		if p.timingLocked().slackOf(c) > 0 { // a member that serves the calls of a large fleet must not get a probe for each
-			e.passed = e.heard
+			p.passedLocked(e, e.heard)
 		}
 	} else if isTimeout(err) && time.Since(c.waiting) >= probeDelay { // otherwise the endpoint has had no chance
 		p.recordTimeoutLocked(e)

@@ -33,7 +33,7 @@ func (p *Pool) Position(ctx context.Context) requestid.Position {
 	p.mu.Lock()
 	// In a large fleet, the position of the last heartbeat suffices. If a member finds it too old, the write starts over.
 	ageMax := p.timingLocked().reuse
-	if ctx.Value(backgroundKey{}) != nil {
+	if isBackground(ctx) {
 		ageMax *= 4
 	}
 	isRecent := !p.mu.position.asked.IsZero() && time.Since(p.mu.position.reported) < ageMax

@@ -31,6 +31,8 @@ type probe struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
+	awaitsLeader bool // the member holds the check until it has a leader, so its duration means nothing
+
 	response // set before done is closed
 }
 
@@ -92,7 +94,7 @@ func (p *Pool) refreshLocked(e *Endpoint) *probe {
 func (p *Pool) probeLocked(e *Endpoint) *probe {
 	if r := e.probe; r == nil || !r.isRunning() {
 		e.probe = p.startProbeLocked(pin{endpoint: e})
-		if e.asked.IsZero() && e.probe.isRunning() {
+		if e.asked.IsZero() && e.probe.isRunning() && !e.probe.awaitsLeader {
 			e.asked = e.probe.began
 		}
 	}
@@ -109,15 +111,23 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 		return r
 	}
 	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), requestid.CaughtUpHeader, "true")
+	t, overdue, roundTrip := p.timingLocked(), e.probeLimit(), e.roundTrip
+	if r.awaitsLeader = t.waitsAtAll && e.refused; r.awaitsLeader {
+		ctx = metadata.AppendToOutgoingContext(ctx, requestid.ConfirmHeader, "true")
+	} else {
+		ctx = requireLeader(ctx)
+	}
 	ctx, r.cancel = context.WithCancel(ctx)
-	overdue := e.probeLimit()
-	second := overdue + p.timingLocked().recheck
+	second := overdue + t.recheck
 	if time.Since(e.overtaken) < lossMemory {
 		second = promptBase + roundTrips*e.roundTrip
 	}
 	p.running.Go(func() {
 		defer r.cancel()
 		r.response = p.firstResponse(ctx, conn, second, overdue)
+		if r.awaitsLeader {
+			r.took = roundTrip
+		}
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -147,7 +157,8 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 	if e.failed {
 		return
 	}
-	e.heard, e.passed, e.spare.due = now, r.began, time.Time{}
+	e.heard, e.spare.due = now, time.Time{}
+	p.passedLocked(e, r.began)
 	e.roundTrip = min(max(r.took, e.roundTrip*3/4), roundTripMax)
 	if r.overtook {
 		e.overtaken = now
@@ -169,7 +180,7 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	first, later := make(chan response, 1), make(chan response, 1)
-	for results := first; ; results, delay = later, interval+p.budget.Spend(probeTimeout) {
+	send := func(results chan<- response) {
 		checks.Go(func() {
 			began := time.Now()
 			position, err := p.checkHealth(ctx, conn)
@@ -178,6 +189,8 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 			default:
 			}
 		})
+	}
+	for send(first); ; {
 		select {
 		case r := <-first:
 			return r
@@ -190,15 +203,23 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 			return r
 		case <-time.After(delay):
 		}
+		if !p.timing().waitsAtAll {
+			send(later)
+			delay = interval + p.budget.Spend(probeTimeout)
+		}
 	}
 }
 
-// checkHealth succeeds if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
-// member passes too. The context must be pinned to an endpoint.
+func requireLeader(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}
+
+// checkHealth succeeds if a server responds, and meets the conditions in the headers of ctx. By default, that needs no login,
+// no disk and no quorum, so a busy member passes too. The context must be pinned to an endpoint.
 func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (requestid.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, rpc.Urgent, "true")
+	ctx = metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
 	var trailer metadata.MD
 	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
 	reply, position := replyOf(trailer)

@@ -7,6 +7,8 @@ import "time"
 const (
 	spareDelay    = time.Second
 	sparePauseMax = 4 * time.Second
+
+	outageSparePause = 20 * time.Second // for the whole pool; see timing.waitsAtAll
 )
 
 // spareRecord schedules the spare connections of an endpoint.
@@ -23,11 +25,14 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	if e.probe.passed() { // a spare connection has just replaced the failed one
 		return
 	}
-	s := &e.spare
-	if s.due.IsZero() {
-		s.due, s.pause = failed.began.Add(p.timingLocked().firstSpare), spareDelay/4
+	s, t := &e.spare, p.timingLocked()
+	if t.waitsAtAll && (e.refused || time.Since(p.mu.spared) < outageSparePause) {
+		return // the cluster is more likely to be at fault than the connections to all its members
 	}
-	if s.trying || !p.timingLocked().opensSpares || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
+	if s.due.IsZero() {
+		s.due, s.pause = failed.began.Add(t.firstSpare), spareDelay/4
+	}
+	if s.trying || !t.opensSpares || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
 		return
 	}
 	for c := range e.pending {
@@ -35,7 +40,7 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 			return // the probe may be queued behind it
 		}
 	}
-	s.trying = true
+	s.trying, p.mu.spared = true, time.Now()
 	delayMax := 8 * (s.pause - spareDelay/4) // the first one is not delayed, since a lease may depend on it
 	current, limit := e.link, e.probeLimit()+min(s.pause, spareDelay)
 	p.running.Go(func() {

@@ -56,6 +56,7 @@ func (s *stream) resumes() bool  { return s.rule == resumes || s.rule == renews 
 func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restartsList }
 
 func (s *stream) attempt(next plan) error {
+	s.pool.awaitResumption(s.caller)
 	c := s.pool.newCall(s.caller, next, s.rule != stays)
 	c.resent = len(next.tried)
 	if s.rule == renews {
@@ -148,7 +149,7 @@ func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
 		p.budget.Observe(pace.Clients(r.Clients))
 		p.reportLocked(e, requestid.ParsePosition(r.Position))
-		e.passed = e.heard
+		p.passedLocked(e, e.heard)
 	}
 }
 
@@ -181,6 +182,7 @@ func (s *stream) leaveLeaderless() bool {
 		return false
 	}
 	s.call.endpoint.failed = true
+	p.suspectLocked(s.call.endpoint) // the others may have no leader either
 	return true
 }
 

@@ -156,10 +156,15 @@ func (p *Pool) survey(ctx context.Context) ownCluster {
 	defer p.mu.Unlock()
 	p.startSurveyLocked()
 	if running := p.mu.own.running; running != nil {
+		isFirst := p.mu.own.surveyed.IsZero()
 		p.mu.Unlock()
+		limit := verifyTimeOf(ctx)
+		if isFirst && isBackground(ctx) {
+			limit = probeTimeout // until a member has reported the size of the fleet, nothing else would restrain the call
+		}
 		select {
 		case <-running:
-		case <-time.After(verifyTimeOf(ctx)):
+		case <-time.After(limit):
 		case <-ctx.Done():
 		}
 		p.mu.Lock()

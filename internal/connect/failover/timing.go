@@ -17,6 +17,7 @@ type situation struct {
 	period    time.Duration // the shortest time between two renewals of a lease, at most a third of its TTL; 0 without leases
 	allowance time.Duration // see heartbeat.Budget.Allowance
 	age       time.Duration // of the pool
+	suspended bool          // see heartbeat.Budget.Suspend
 	hasHeard  bool          // an endpoint has responded
 }
 
@@ -28,6 +29,9 @@ type timing struct {
 	longWait time.Duration // a call that has waited this long at a working member is a long poll, or is slow because the member is
 	recheck  time.Duration // added to the time after which a probe sends its second health check
 	reuse    time.Duration // how long the pool uses a position or a survey, beyond the time in a small fleet
+
+	resumption time.Duration // the longest delay of suspended calls after an outage
+	waitsAtAll bool          // one health check waits at each endpoint for the end of an outage, and is not repeated
 
 	firstSpare         time.Duration // how long the probes of all endpoints must have failed before a spare connection is opened
 	opensSpares        bool
@@ -41,7 +45,9 @@ const (
 
 func timingOf(s situation) timing {
 	t := timing{slack: s.fleet.Slack(), reuse: s.fleet.Slack(), longWait: probeTimeout, opensSpares: true}
+	t.resumption, t.waitsAtAll = t.slack, s.suspended && s.endpoints > 1 // an only endpoint may lead to another member each time
 	if s.period > 0 {
+		t.resumption = min(t.resumption, s.period)
 		// A member is probed at the latest when half of a TTL has passed, which leaves time to renew the lease at another.
 		t.slack = min(t.slack, max(s.period*3/2-probeInterval, 0))
 	}
@@ -73,11 +79,17 @@ func (t timing) slackOf(c *call) time.Duration {
 	return 0
 }
 
+func (p *Pool) timing() timing {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.timingLocked()
+}
+
 func (p *Pool) timingLocked() timing {
 	return timingOf(situation{
 		fleet: p.budget.Clients(), endpoints: len(p.mu.endpoints), period: p.mu.period, age: time.Since(p.created),
-		allowance: p.budget.Allowance(),
-		hasHeard:  slices.ContainsFunc(p.mu.endpoints, func(e *Endpoint) bool { return !e.heard.IsZero() }),
+		allowance: p.budget.Allowance(), suspended: p.budget.Suspension() != nil,
+		hasHeard: slices.ContainsFunc(p.mu.endpoints, func(e *Endpoint) bool { return !e.heard.IsZero() }),
 	})
 }
 

@@ -21,6 +21,9 @@ const (
 	promptMax   = 100 * time.Millisecond
 	yieldFactor = 16
 
+	// yieldSpacings limits that pause, so that the last clients do not sleep on at a member that has become idle.
+	yieldSpacings = 6
+
 	// sizeMemory is how long a report of a large fleet outweighs smaller ones. A member that has just started has few
 	// clients, although all of them are about to return.
 	sizeMemory = time.Minute
@@ -38,8 +41,9 @@ type Budget struct {
 	reported time.Time // when clients was set
 	spent    time.Time // the time up to which the budget is used
 
-	latency latency
-	resumed time.Time // when Defer has last returned
+	suspension suspension
+	latency    latency
+	resumed    time.Time // when Defer has last returned
 }
 
 // Observe records the number of clients that a server has reported.
@@ -94,7 +98,7 @@ func (b *Budget) Wait(ctx context.Context, limit time.Duration) bool {
 // of the renewals of the clients that already run, whose leases would then expire. So in a large fleet, they pause for a
 // multiple of the time by which the member was late. The slower a member is, the fewer of them it gets.
 func (b *Budget) Yield(ctx context.Context, took time.Duration) {
-	if limit := min(yieldFactor*(took-promptMax), yieldFactor*b.Clients().Spacing(), DelayMax); limit > 0 {
+	if limit := min(yieldFactor*(took-promptMax), yieldSpacings*b.Clients().Spacing(), DelayMax); limit > 0 {
 		pause.For(ctx, rand.N(limit))
 	}
 }

@@ -65,6 +65,10 @@ func (s *Stream) monitor(c *connection) {
 		case <-c.ctx.Done():
 			return
 		}
+		if s.options.Budget.Suspension() != nil {
+			timer.Reset(tick)
+			continue
+		}
 		s.mu.Lock()
 		// Heartbeats break the silence and advance the watchers, so the stream then sends no requests of its own.
 		timer.Reset(max(tick, s.mu.heartbeats.clients.Heartbeat()))

@@ -23,6 +23,7 @@
 //	RS2: a watcher is confirmed or rejected once, and keeps its ID.
 //	RS3: a progress notification advances a watcher only if its server is known to send it after the events.
 //	RS4: a connection on which the server has stopped responding is replaced after six seconds, or up to twenty in a large fleet.
+//	     There, time in which no member works does not count.
 package resume
 
 import (
@@ -38,6 +39,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
 // Options configures a Stream. Open and Resumes are required.
@@ -61,6 +63,9 @@ type Options struct {
 	// notifications that it has requested, and a request may have no response. By default, it also receives those that
 	// the stream requests for itself, and its request is repeated every second until it has a response.
 	Transparent bool
+
+	// Budget may be nil. While it is suspended, no other connection would be better, so silence does not count.
+	Budget *heartbeat.Budget
 
 	// Receive returns the next response with the events of all its fragments, since a watcher cannot resume within a
 	// revision. By default, their size is not limited.

@@ -9,6 +9,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -114,28 +117,52 @@ func (fd *feed) heartbeat(interval time.Duration, periodic bool) (at lineage.Pos
 	}
 	request, finish := fd.store.Holdings.Begin(interval)
 	request.Periodic = periodic
-	select {
-	case r := <-fd.stream.Heartbeat(request):
-		if r.Confirms() {
-			finish(r)
-			at.Cluster, at.Revision = r.Cluster, r.Revision
-			copy(at.ID[:], r.Lineage)
-			return at, true
-		}
-	case <-time.After(heartbeatWait + fd.store.Budget.Clients().Slack() + fd.store.Budget.Allowance()):
-	case <-fd.ctx.Done():
+	r := fd.awaitHeartbeat(fd.stream.Heartbeat(request))
+	if !r.Confirms() {
+		return at, false
 	}
-	return at, false
+	finish(r)
+	at.Cluster, at.Revision = r.Cluster, r.Revision
+	copy(at.ID[:], r.Lineage)
+	return at, true
 }
 
-// readPosition returns the position of the store according to a linearizable read.
-func readPosition(ctx context.Context, store coord.Store, o Options, withLineage bool) (lineage.Position, error) {
-	header, err := currentHeader(ctx, store, o)
-	var lineageID lineage.ID
-	if err == nil && withLineage {
-		lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))
+// awaitHeartbeat returns the response to a heartbeat, or nil once a read is worth trying instead.
+func (fd *feed) awaitHeartbeat(response <-chan *heartbeatpb.Response) *heartbeatpb.Response {
+	budget := fd.store.Budget
+	allowance := budget.Allowance()
+	select {
+	case r := <-response:
+		return r
+	case <-time.After(heartbeatWait + budget.Clients().Slack() + allowance):
+	case <-fd.ctx.Done():
 	}
-	return lineage.PositionOf(header, lineageID), err
+	if resumed := budget.Suspension(); resumed != nil {
+		select {
+		case r := <-response:
+			return r
+		case <-resumed:
+		case <-time.After(heartbeat.DelayMax - allowance): // the failure of that read reports the outage (V2)
+		case <-fd.ctx.Done():
+		}
+	}
+	return nil
+}
+
+// readPosition returns the position of the store according to a linearizable read. After an error, all views reload.
+func readPosition(ctx context.Context, store coord.Store, o Options, withLineage bool) (at lineage.Position, err error) {
+	limited, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
+	defer cancel()
+	err = failover.Persist(limited, store.Budget, func() error {
+		header, err := currentHeader(limited, store, o)
+		var lineageID lineage.ID
+		if err == nil && withLineage {
+			lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))
+		}
+		at = lineage.PositionOf(header, lineageID)
+		return err
+	})
+	return at, err
 }
 
 // mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.

@@ -18,7 +18,7 @@
 //	V1: after each Update, the copy equals the range at one revision.
 //	V2: a copy that stops following the store is reported within Options.ProbeInterval plus the longest
 //	    Options.Timeout of the store's views, and one more second if its heartbeat has no response. A large fleet
-//	    adds up to 45 s, and 20 s more at a slow member; see packages pace and heartbeat.
+//	    adds up to 45 s, and 30 s more at a slow member or in an outage; see packages pace and heartbeat.
 package view
 
 import (
@@ -233,7 +233,7 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 
 func watch(ctx context.Context, store coord.Store, resumes func(error) bool) *resume.Stream {
 	open := func(ctx context.Context) (pb.Watch_WatchClient, error) { return store.Watch.Watch(ctx) }
-	return resume.Watch(resume.RequireLeader(ctx), resume.Options{Open: open, Resumes: resumes})
+	return resume.Watch(resume.RequireLeader(ctx), resume.Options{Open: open, Resumes: resumes, Budget: store.Budget})
 }
 
 func createRequest(key, end string, from int64) *pb.WatchCreateRequest {

@@ -65,6 +65,7 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var renewal chan bool // delivers the result of renewAll; nil unless that is running
+	var cancelRenewal context.CancelFunc
 
 	timer := time.NewTimer(h.Period)
 	defer timer.Stop()
@@ -81,8 +82,12 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 			// In a large fleet, a late heartbeat usually means overload. If each client then read its keys, the overload
 			// would sustain itself.
 			result := make(chan bool, 1)
-			renewing.Go(func() { result <- renewAll(ctx, k.Store, h) })
-			renewal, renewed = result, time.Now()
+			ctx, cancel := context.WithCancel(ctx)
+			renewing.Go(func() {
+				defer cancel()
+				result <- renewAll(ctx, k.Store, h)
+			})
+			renewal, cancelRenewal, renewed = result, cancel, time.Now()
 			unchecked++
 			continue
 		}
@@ -93,7 +98,7 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 			return
 		case <-timer.C:
 		case ok := <-renewal:
-			renewal = nil
+			renewal, renewed = nil, time.Now() // it may have waited for the end of an outage
 			if !ok {
 				return
 			}
@@ -108,6 +113,10 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 			unchecked = 0
 			if r.Sent.After(renewed) {
 				renewed = r.Sent
+				if renewal != nil { // an outage may have kept it from being sent
+					cancelRenewal()
+					renewal = nil
+				}
 			}
 		}
 	}
@@ -129,6 +138,10 @@ func renewAll(ctx context.Context, s coord.Store, h heartbeat.Holding) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.Budget.Clients().Timeout(h.Period))
 	defer cancel()
 	leases := h.Leases()
-	ttls, err := Renew(failover.Background(ctx), s, leases...)
+	var ttls TTLs
+	err := failover.Persist(ctx, s.Budget, func() (err error) {
+		ttls, err = Renew(failover.Background(ctx), s, leases...)
+		return err
+	})
 	return err == nil && !slices.ContainsFunc(leases, ttls.Expired)
 }
