@@ -85,7 +85,8 @@ func (c *cluster) total(name string) (sum float64) {
 		must(c.t, err)
 		r.Body.Close()
 		for line := range strings.Lines(string(text)) {
-			if fields := strings.Fields(line); strings.HasPrefix(line, name) {
+			if strings.HasPrefix(line, name) {
+				fields := strings.Fields(line)
 				n, _ := strconv.ParseFloat(fields[len(fields)-1], 64)
 				sum += n
 			}
@@ -146,9 +147,6 @@ func TestLargeFleet_AnIdleMachineSendsOneHeartbeat(t *testing.T) {
 			}
 			return (c.total("grpc_server_msg_received_total") - received) / 30, (c.total("grpc_server_msg_sent_total") - sent) / 30
 		}
-		for _, m := range []string{"Watch", "Check", "Txn", "Range", "LeaseKeepAlive", "Status"} {
-			t.Log(m, c.total(`grpc_server_msg_received_total{grpc_method="`+m))
-		}
 		_, err := c.machine("holder", c.program("", c.urls()...)).Lock(within(t), "report", nil)
 		must(t, err)
 		receivedBefore, sentBefore := rates()
@@ -172,7 +170,7 @@ func TestLargeFleet_OutlastsTheFailureOfAnyMember(t *testing.T) {
 			name   string
 			strike func(*member) (end func())
 		}{
-			{"frozen", func(m *member) func() { return m.host.Freeze() }},
+			{"frozen", (*member).freeze},
 			{"cut off", (*member).cutOff},
 			{"killed", func(m *member) func() { m.kill(); return m.restart }},
 		} {

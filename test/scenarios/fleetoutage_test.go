@@ -1,0 +1,102 @@
+package scenarios
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+// spreadMachines starts machines whose heartbeats are spread over one interval, and waits until they are idle.
+func (c *cluster) spreadMachines(count int, user string, urls ...string) (all []*machine) {
+	for i := range count {
+		all = append(all, c.machine(fmt.Sprint("machine-", i), c.program(user, urls...)))
+		time.Sleep(3400 * time.Millisecond / time.Duration(count))
+	}
+	time.Sleep(10 * time.Second)
+	return all
+}
+
+// strikeAll lets a fault last at all members for some time.
+func (c *cluster) strikeAll(length time.Duration, strike func(*member) (end func())) {
+	for _, m := range c.members {
+		defer strike(m)()
+	}
+	time.Sleep(length)
+}
+
+func (m *member) freeze() (end func()) { return m.host.Freeze() }
+
+// expectRecovery checks that all machines receive a change within a time after a fault, and have kept their leases.
+func (c *cluster) expectRecovery(all []*machine, limit time.Duration) {
+	c.t.Helper()
+	const election = 5 * time.Second
+	time.Sleep(election)
+	_, err := all[0].Put(within(c.t), "/app/pool", "recovered")
+	must(c.t, err)
+	time.Sleep(limit - election)
+	for i, m := range all {
+		if m.value.Load() != "recovered" {
+			c.t.Errorf("machine %d is not current", i)
+		}
+	}
+	if n := c.total(expiredLeases); n > 0 {
+		c.t.Errorf("%v leases have expired", n)
+	}
+}
+
+// To its clients, an overloaded cluster looks like one that is frozen or has no leader. If they kept retrying, the overload
+// would outlast its cause.
+func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
+	testenv.Full(t)
+	for name, strike := range map[string]func(*member) func(){"frozen": (*member).freeze, "leaderless": (*member).cutOff} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, nil, func(t *testing.T, c *cluster) {
+				c.crowd()
+				c.setPool("first")
+				all := c.spreadMachines(20, "", c.urls()...)
+				calls := func() float64 { return c.total("grpc_server_started_total") / float64(len(all)) }
+				before := calls()
+				c.strikeAll(15*time.Second, strike)
+				c.expectRecovery(all, 20*time.Second)
+				n := calls() - before
+				t.Logf("%.1f calls for each machine, including those of the members' own catalogs", n)
+				if n > 40 {
+					t.Error("want at most 40")
+				}
+			})
+		})
+	}
+}
+
+func TestLargeFleet_ResumesItsCalls(t *testing.T) {
+	testenv.Full(t)
+	outage := func(length time.Duration) func(*cluster) {
+		return func(c *cluster) { c.strikeAll(length, (*member).cutOff) }
+	}
+	proxy := func(c *cluster) []string { return []string{c.startProxy("")} }
+	for name, test := range map[string]struct {
+		urls  func(*cluster) []string
+		fault func(*cluster)
+	}{
+		"after an outage that outlasts all timeouts": {(*cluster).urls, outage(100 * time.Second)},
+		"at an only endpoint":                        {func(c *cluster) []string { return c.urls()[:1] }, outage(15 * time.Second)},
+		"at a proxy":                                 {proxy, outage(15 * time.Second)},
+		"after a firewall has dropped its connections": {(*cluster).urls, func(c *cluster) {
+			c.clients.Hang()
+			time.Sleep(10 * time.Second)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, nil, func(t *testing.T, c *cluster) {
+				c.crowd()
+				c.setPool("first")
+				c.enableUsers()
+				all := c.spreadMachines(6, "root", test.urls(c)...)
+				test.fault(c)
+				c.expectRecovery(all, 40*time.Second)
+			})
+		})
+	}
+}
