@@ -185,9 +185,15 @@ type requestBody struct {
 	body    body
 	read    int
 	next    int // value of read at which the deadline is extended next
+	atEOF   bool
 }
 
 func (r *requestBody) Read(p []byte) (int, error) {
+	// A proxy's http.Transport reads once more after the last byte, and fails the request on any error but io.EOF. By
+	// then the body is released, so hold would reject it, and net/http may have closed it.
+	if r.atEOF {
+		return 0, io.EOF
+	}
 	if r.read >= r.next {
 		if r.read > 0 {
 			if err := r.http.hold(&r.body, r.read+bodyStep); err != nil {
@@ -201,6 +207,7 @@ func (r *requestBody) Read(p []byte) (int, error) {
 	r.read += n
 	switch {
 	case err == io.EOF:
+		r.atEOF = true
 		r.http.release(&r.body)    // the client has sent everything
 		r.setDeadline(time.Time{}) // net/http continues to read, to notice when the client disconnects
 	case errors.Is(err, os.ErrDeadlineExceeded):

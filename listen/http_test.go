@@ -219,6 +219,31 @@ func TestHTTP_CompleteRequestHasNoDeadline(t *testing.T) {
 	})
 }
 
+// When a proxy forwards a request, http.Transport reads once more after the last byte. By then, the response may have
+// begun, which makes the server close the body.
+func TestHTTP_CompleteRequestKeepsReturningEOF(t *testing.T) {
+	read := func(_ http.ResponseWriter, r *http.Request) error {
+		if _, err := io.CopyN(io.Discard, r.Body, r.ContentLength); err != nil {
+			return err
+		}
+		_, whileOpen := io.Copy(io.Discard, r.Body)
+		r.Body.Close()
+		_, afterClose := io.Copy(io.Discard, r.Body)
+		return errors.Join(whileOpen, afterClose)
+	}
+	serveHTTP(t, read, func(t *testing.T, _ *HTTP, dial func() net.Conn, ended <-chan error) {
+		for _, size := range []int{1, bodyStep - 1, bodyStep, bodyStep + 1, 3 * bodyStep} {
+			c := dial()
+			send(t, c, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: "+strconv.Itoa(size)+"\r\n\r\n")
+			send(t, c, strings.Repeat("x", size))
+			if err := <-ended; err != nil {
+				t.Errorf("after %d bytes: %v", size, err)
+			}
+			c.Close()
+		}
+	})
+}
+
 // While slow clients hold much, those that do not read at all are cut off at once,
 // and a fast one is served.
 func TestHTTP_BoundsMemoryOfSlowClients(t *testing.T) {

@@ -1,16 +1,19 @@
 package upstream
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/format/owncluster"
+	"github.com/kvorum/kvorum/listen"
 )
 
 // serveHTTP starts a member that passes all requests other than gRPC to a handler.
@@ -63,5 +66,29 @@ func TestHTTP_DoesNotResendABodyThatAForeignMemberHasRead(t *testing.T) {
 	}
 	if truncated.Load() > 0 {
 		t.Error("a member has received the request without its body")
+	}
+}
+
+// Package listen accounts for a body in steps of 64 KiB. The last read of these bodies completes a step.
+func TestHTTP_ForwardsLargeBodies(t *testing.T) {
+	member := serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, n)
+	})
+	u, err := New(Options{Endpoints: []string{member}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer u.Close()
+
+	for _, size := range []int{64 << 10, 2 << 20} {
+		// Like the body of a real request, it returns io.EOF together with its last bytes.
+		body := iotest.DataErrReader(strings.NewReader(strings.Repeat("x", size)))
+		request, response := httptest.NewRequest(http.MethodPost, "/api/v1/plan", body), httptest.NewRecorder()
+		request.ContentLength = int64(size)
+		new(listen.HTTP).Handler(u.HTTP()).ServeHTTP(response, request)
+		if response.Code != http.StatusOK || response.Body.String() != fmt.Sprint(size) {
+			t.Errorf("%d bytes: status %d: %s", size, response.Code, response.Body)
+		}
 	}
 }
