@@ -2,10 +2,8 @@ package ctl
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
 )
@@ -130,20 +129,8 @@ func startPlanCluster(t *testing.T) planCluster {
 	}
 	root, err := clientv3.New(clientv3.Config{Endpoints: []string{p.member}, Username: "root", Password: "pw"})
 	p.root = succeed(t, root, err)
-	ctx, cancel := context.WithCancel(context.Background())
-	listening, ended := make(chan net.Addr, 1), make(chan error, 1)
-	go func() {
-		ended <- proxy.Run(ctx, proxy.Options{
-			Endpoints: []string{p.member}, Listen: "127.0.0.1:0", Listening: func(a net.Addr) { listening <- a },
-		})
-	}()
-	select {
-	case addr := <-listening:
-		p.proxy = addr.String()
-	case err := <-ended:
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { root.Close(); cancel(); <-ended })
+	t.Cleanup(func() { root.Close() })
+	p.proxy = proxytest.Start(t, proxy.Options{Endpoints: []string{p.member}})
 	return p
 }
 

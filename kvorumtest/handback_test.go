@@ -3,7 +3,6 @@ package kvorumtest_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
 )
@@ -50,17 +50,7 @@ func failedPuts(t *testing.T, client *clientv3.Client, disturb func()) int64 {
 // throughProxy returns a client of a proxy for the cluster.
 func throughProxy(t *testing.T, c *kvorumtest.Cluster) *clientv3.Client {
 	t.Helper()
-	listening, ended := make(chan net.Addr, 1), make(chan error, 1)
-	o := proxy.Options{Endpoints: c.Endpoints(), Listen: "127.0.0.1:0", Listening: func(a net.Addr) { listening <- a }}
-	go func() { ended <- proxy.Run(t.Context(), o) }()
-	select {
-	case err := <-ended:
-		t.Fatal(err)
-		return nil
-	case addr := <-listening:
-		t.Cleanup(func() { <-ended })
-		return clientOf(t, addr.String())
-	}
+	return clientOf(t, proxytest.Start(t, proxy.Options{Endpoints: c.Endpoints()}))
 }
 
 func clientOf(t *testing.T, endpoints ...string) *clientv3.Client {

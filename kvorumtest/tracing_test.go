@@ -17,6 +17,7 @@ import (
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/wait"
@@ -160,28 +161,8 @@ func TestTracing_OnePutIsOneTrace(t *testing.T) {
 func TestTracing_ThroughProxy(t *testing.T) {
 	spans := startCollector(t)
 	c := kvorumtest.Start(t, 1, "--enable-distributed-tracing", "--distributed-tracing-address="+spans.address)
-	listening := make(chan net.Addr, 1)
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() {
-		ended <- proxy.Run(ctx, proxy.Options{
-			Endpoints: c.Endpoints(), Listen: "127.0.0.1:0", Listening: func(a net.Addr) { listening <- a },
-			Tracing: &tracing.Options{Address: spans.address, Instance: "proxy"},
-		})
-	}()
-	defer func() {
-		stop()
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
-	}()
-	select {
-	case a := <-listening:
-		putJSON(t, "http://"+a.String())
-	case err := <-ended:
-		ended <- nil
-		t.Fatal(err)
-	}
+	o := proxy.Options{Endpoints: c.Endpoints(), Tracing: &tracing.Options{Address: spans.address, Instance: "proxy"}}
+	putJSON(t, "http://"+proxytest.Start(t, o))
 
 	const call = "etcdserverpb.KV/Put"
 	want := []string{

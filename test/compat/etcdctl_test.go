@@ -8,7 +8,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"regexp"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -80,22 +80,7 @@ func TestEtcdctlThroughAProxy(t *testing.T) {
 	}
 	t.Setenv(envSelf, "1")
 	throughProxy := func(server *process.Server) string {
-		listening := make(chan net.Addr, 1)
-		ctx, cancel := context.WithCancel(context.Background())
-		ended := make(chan error, 1)
-		go func() {
-			ended <- proxy.Run(ctx, proxy.Options{
-				Endpoints: []string{server.ClientAddr}, Listen: port.Free(t),
-				Listening: func(addr net.Addr) { listening <- addr },
-			})
-		}()
-		t.Cleanup(func() {
-			cancel()
-			if err := <-ended; err != nil {
-				t.Error(err)
-			}
-		})
-		return (<-listening).String()
+		return proxytest.Start(t, proxy.Options{Endpoints: []string{server.ClientAddr}, Listen: port.Free(t)})
 	}
 	for _, script := range scripts37 {
 		runEtcdctlAt(t, script, "3.7", self, throughProxy)

@@ -69,7 +69,7 @@ func BenchmarkRequests(b *testing.B) {
 				began := time.Now()
 				parallel(b, clients, n, func(int) error {
 					r := send(kind.get)
-					for r.status == 204 || r.status == 409 {
+					for r.Status == 204 || r.Status == 409 {
 						r = send(kind.get)
 					}
 					if kind.path == "" {
@@ -85,8 +85,8 @@ func BenchmarkRequests(b *testing.B) {
 }
 
 func succeeded(r response) error {
-	if r.status/100 != 2 {
-		return fmt.Errorf("%d %s", r.status, r.body)
+	if r.Status/100 != 2 {
+		return fmt.Errorf("%d %s", r.Status, r.Body)
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // The holder's processes ignore SIGTERM, and hold a lock of the kernel on a file. The next holder finds that
@@ -102,9 +102,9 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		r := site{t: t, addr: servers[rand.N(3)].ClientAddr}.try(ctx, request, body)
-		if r.status == 0 || r.status >= 499 {
+		if r.Status == 0 || r.Status >= 499 {
 			time.Sleep(20 * time.Millisecond)
-			r.status = 0
+			r.Status = 0
 		}
 		return r
 	}
@@ -117,10 +117,10 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 		producers.Go(func() {
 			for job := next.Add(1) - 1; job < int64(jobs); job = next.Add(1) - 1 {
 				request, r := fmt.Sprintf("POST queues/q?id=%d&attempts=1000&id_ttl=1h", job), response{}
-				for ; r.status == 0 && ctx.Err() == nil; r = send(request, fmt.Sprint(job)) {
+				for ; r.Status == 0 && ctx.Err() == nil; r = send(request, fmt.Sprint(job)) {
 				}
-				if r.status != 200 && r.status != 201 {
-					t.Errorf("put: %d %s", r.status, r.body)
+				if r.Status != 200 && r.Status != 201 {
+					t.Errorf("put: %d %s", r.Status, r.Body)
 					return
 				}
 			}
@@ -128,18 +128,18 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 	}
 	work := func() {
 		r := send("POST queues/q/take?wait=1s&ttl=2", "")
-		if r.status != 200 {
+		if r.Status != 200 {
 			return
 		}
 		delivered.Add(1)
-		job, _ := strconv.Atoi(r.body)
+		job, _ := strconv.Atoi(r.Body)
 		switch fate := rand.N(1000); {
 		case fate < 10:
 			return // dies
 		case fate < 13:
 			time.Sleep(4 * time.Second) // stalls beyond its TTL
 		}
-		switch ack := send("DELETE "+r.claim("q"), ""); ack.status {
+		switch ack := send("DELETE "+r.claim("q"), ""); ack.Status {
 		case 204:
 			counts[job].confirmed.Add(1)
 		case 410:
@@ -169,10 +169,10 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 	}
 	producers.Wait()
 	empty := fmt.Sprintf(`"waiting":0,"claimed":0,"delayed":0,"dead":0,"total":%d,`, jobs)
-	for r := (response{}); !strings.Contains(r.body, empty); r = send("GET queues/q", "") {
+	for r := (response{}); !strings.Contains(r.Body, empty); r = send("GET queues/q", "") {
 		time.Sleep(50 * time.Millisecond)
 		if ctx.Err() != nil {
-			t.Fatalf("the queue is %s, want %s", r.body, empty)
+			t.Fatalf("the queue is %s, want %s", r.Body, empty)
 		}
 	}
 	stop()
@@ -186,17 +186,11 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 		jobs, kills, delivered.Load(), late.Load())
 }
 
-func leaderOf(t *testing.T, servers []*process.Server) (leader *process.Server) {
-	wait.For(t, "a leader", func() bool {
-		for _, s := range servers {
-			conn := s.Dial(t)
-			r, err := pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{})
-			conn.Close()
-			if err == nil && r.Leader == r.Header.MemberId {
-				leader = s
-			}
-		}
-		return leader != nil
+func leaderOf(t *testing.T, servers []*process.Server) *process.Server {
+	return harness.AwaitLeader(t, servers, func(s *process.Server) bool {
+		conn := s.Dial(t)
+		defer conn.Close()
+		r, err := pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{})
+		return err == nil && r.Leader == r.Header.MemberId
 	})
-	return leader
 }

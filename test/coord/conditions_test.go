@@ -14,7 +14,7 @@ func TestConditions_AreHonoredOrRejected(t *testing.T) {
 	member, _ := start(t)
 	fenced := "fenced?key=k&fence=" + member.expect("POST locks/a?ttl=600", 200, "").field("fence")
 	for _, s := range []site{member, member.proxy()} {
-		tag := s.send("PUT kv?key=k", "old", 200, "").header.Get("ETag")
+		tag := s.send("PUT kv?key=k", "old", 200, "").Header.Get("ETag")
 		for _, step := range []struct {
 			request, header, value string
 			status                 int

@@ -173,7 +173,7 @@ func TestElect_LeadsAndIsObserved(t *testing.T) {
 	a.ends(1, "^Error: elect: the leadership was lost")
 	b.prints("^leads$")
 	if r := <-observed; !strings.Contains(r.field("holders"), `"value":"b"`) {
-		t.Errorf("the observer got %s", r.body)
+		t.Errorf("the observer got %s", r.Body)
 	}
 	listener := s.start("etcdctl elect -l p")
 	listener.prints("^p/")

@@ -8,7 +8,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"net/http"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
@@ -44,44 +42,34 @@ func (s site) caller() harness.Client {
 }
 
 func (s site) client() *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{s.addr}, Logger: zap.NewNop()})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { c.Close() })
-	return c
+	return harness.Connect(s.t, clientv3.Config{Endpoints: []string{s.addr}})
 }
 
-type response struct {
-	status int // 0 if there was no response
-	header http.Header
-	body   string
-}
+type response harness.Response
 
 // field returns a field of a JSON body, without quotes.
 func (r response) field(name string) string {
 	var fields map[string]json.RawMessage
-	_ = json.Unmarshal([]byte(r.body), &fields)
+	_ = json.Unmarshal([]byte(r.Body), &fields)
 	return strings.Trim(string(fields[name]), `"`)
 }
 
 // claim returns the path of the claim of a job that was taken from a queue.
 func (r response) claim(queue string) string {
-	return "queues/" + queue + "/claims/" + r.header.Get("Kvorum-Receipt")
+	return "queues/" + queue + "/claims/" + r.Header.Get("Kvorum-Receipt")
 }
 
 // try sends a request such as "POST locks/a?ttl=5".
 func (s site) try(ctx context.Context, request, body string) response {
-	r := s.caller().Send(ctx, request, body)
-	return response{r.Status, r.Header, r.Body}
+	return response(s.caller().Send(ctx, request, body))
 }
 
 // send requires a status, and a body that matches a pattern.
 func (s site) send(request, body string, status int, pattern string) response {
 	s.t.Helper()
 	r := s.try(s.t.Context(), request, body)
-	if r.status != status || !regexp.MustCompile(pattern).MatchString(r.body) {
-		s.t.Fatalf("%s: %d %.500s, want %d %s", request, r.status, r.body, status, pattern)
+	if r.Status != status || !regexp.MustCompile(pattern).MatchString(r.Body) {
+		s.t.Fatalf("%s: %d %.500s, want %d %s", request, r.Status, r.Body, status, pattern)
 	}
 	if _, isTest := s.t.(*testing.T); isTest {
 		checkDescribed(s.t, request, r)
@@ -106,11 +94,11 @@ func (s site) until(path, pattern string) {
 	s.t.Helper()
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		r := s.try(s.t.Context(), "GET "+path, "")
-		if regexp.MustCompile(pattern).MatchString(r.body) {
+		if regexp.MustCompile(pattern).MatchString(r.Body) {
 			return
 		}
 		if time.Since(began) > testTimeout {
-			s.t.Fatalf("%s: %s, want %s", path, r.body, pattern)
+			s.t.Fatalf("%s: %s, want %s", path, r.Body, pattern)
 		}
 	}
 }

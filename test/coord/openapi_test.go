@@ -54,15 +54,15 @@ func checkDescribed(t testing.TB, request string, r response) {
 	method, target, _ := strings.Cut(request, " ")
 	_, pattern := paths.Handler(httptest.NewRequest(method, path.Join("/", target), nil))
 	responses := below(description(), "paths", pattern, strings.ToLower(method), "responses")
-	described := below(responses, strconv.Itoa(r.status))
-	if described == nil && (r.status == 400 || r.status == 401 || r.status == 403) {
+	described := below(responses, strconv.Itoa(r.Status))
+	if described == nil && (r.Status == 400 || r.Status == 401 || r.Status == 403) {
 		described = below(responses, "default")
 	}
 	if described == nil {
-		t.Fatalf("%s: the status %d is not described", request, r.status)
+		t.Fatalf("%s: the status %d is not described", request, r.Status)
 	}
 	var body any
-	if r.header.Get("Content-Type") == "application/json" && json.Unmarshal([]byte(r.body), &body) == nil {
+	if r.Header.Get("Content-Type") == "application/json" && json.Unmarshal([]byte(r.Body), &body) == nil {
 		checkFields(t, request, body, below(described, "content", "application/json", "schema"))
 	}
 }

@@ -30,8 +30,8 @@ func TestQueue_DeliversAnyBytesInOrder(t *testing.T) {
 	s.send("POST queues/q?max_length=5", "x", 429, "is full")
 	for _, job := range jobs {
 		r := s.expect("POST queues/q/take?ttl=600", 200, "")
-		if r.body != job {
-			t.Fatalf("took %.40q, want %.40q", r.body, job)
+		if r.Body != job {
+			t.Fatalf("took %.40q, want %.40q", r.Body, job)
 		}
 		s.expect("PUT "+r.claim("q"), 200, `"ttl":600`)
 		s.expect("DELETE "+r.claim("q"), 204, "")
@@ -41,7 +41,7 @@ func TestQueue_DeliversAnyBytesInOrder(t *testing.T) {
 
 	waiting := s.later("POST queues/q/take?wait=2m")
 	s.send("POST queues/q?id=order-1", "late", 201, `"id":6,"duplicate":false`)
-	if r := <-waiting; r.body != "late" {
+	if r := <-waiting; r.Body != "late" {
 		t.Errorf("the waiting worker got %v", r)
 	}
 	s.send("POST queues/q?id=order-1", "late", 200, `"id":6,"duplicate":true`)
@@ -54,7 +54,7 @@ func TestQueue_RedeliversAndRejectsLateReceipt(t *testing.T) {
 	s.send("POST queues/q?attempts=2", "job", 201, "")
 	late := s.expect("POST queues/q/take?ttl=1", 200, "")
 	second := s.expect("POST queues/q/take?ttl=1&wait=2m&worker=w2", 200, "^job$")
-	if got := second.header.Get("Kvorum-Attempt"); got != "2" {
+	if got := second.Header.Get("Kvorum-Attempt"); got != "2" {
 		t.Errorf("attempt %s", got)
 	}
 	s.expect("DELETE "+late.claim("q"), 410, "expired")
@@ -101,13 +101,13 @@ func TestQueue_StopsBeforeStoreIsFull(t *testing.T) {
 	testenv.Full(t)
 	s, _ := start(t, "--quota-backend-bytes=33554432")
 	job, random := make([]byte, 200<<10), rand.NewChaCha8([32]byte{})
-	r := response{status: 201}
-	for ; r.status == 201; time.Sleep(10 * time.Millisecond) {
+	r := response{Status: 201}
+	for ; r.Status == 201; time.Sleep(10 * time.Millisecond) {
 		_, _ = random.Read(job)
 		r = s.try(t.Context(), "POST queues/q", string(job))
 	}
-	if r.status != 507 || !strings.Contains(r.body, "auto-compaction") {
-		t.Fatalf("%d %s", r.status, r.body)
+	if r.Status != 507 || !strings.Contains(r.Body, "auto-compaction") {
+		t.Fatalf("%d %s", r.Status, r.Body)
 	}
 	s.start("kvorum queues").ends(0, "^Warning: the store uses")
 	s.run("kvorum put other users")

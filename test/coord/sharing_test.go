@@ -16,7 +16,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -60,14 +59,7 @@ func (s site) proxy(flags ...string) site {
 }
 
 func (s site) login() *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{s.addr}, Username: s.user, Password: s.password, Logger: zap.NewNop(),
-	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { c.Close() })
-	return c
+	return harness.Connect(s.t, clientv3.Config{Endpoints: []string{s.addr}, Username: s.user, Password: s.password})
 }
 
 // raw sends a request to any path. The v2 API takes a password, and the others a token.
@@ -86,7 +78,7 @@ func (s site) raw(method, path, body string) (status int, text string) {
 	case s.user != "":
 		credentials, _ := json.Marshal(map[string]string{"name": s.user, "password": s.password})
 		_, login := site{t: s.t, addr: s.addr}.raw("POST", "/v3/auth/authenticate", string(credentials))
-		q.Header.Set("Authorization", response{body: login}.field("token"))
+		q.Header.Set("Authorization", response{Body: login}.field("token"))
 	}
 	r, err := harness.HTTP.Do(q)
 	if err != nil {
@@ -174,7 +166,7 @@ func TestQuota_LetsWorkersEmptyAFullQueue(t *testing.T) {
 	for queue, limit := range map[string]string{"keys": "--keys 7", "bytes": "--bytes 4KiB"} {
 		root.run("kvorum quota set /kvorum/queues/" + queue + "/ " + limit)
 		jobs := 0
-		for ; jobs < 100 && s.try(t.Context(), "POST queues/"+queue, strings.Repeat("x", 100)).status == 201; jobs++ {
+		for ; jobs < 100 && s.try(t.Context(), "POST queues/"+queue, strings.Repeat("x", 100)).Status == 201; jobs++ {
 		}
 		s.send("POST queues/"+queue, strings.Repeat("x", 100), 429, noSpace)
 		claim := s.expect("POST queues/"+queue+"/take?ttl=600", 200, "").claim(queue)

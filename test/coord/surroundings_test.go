@@ -96,8 +96,8 @@ func TestRestart_EndsWaitsAndKeepsHolders(t *testing.T) {
 	s.until("locks/a", `"waiting":1`)
 	server.Stop()
 	for _, result := range waits {
-		if r := <-result; r.status != 0 && r.status != 503 {
-			t.Errorf("a waiting request ended with %d %s", r.status, r.body)
+		if r := <-result; r.Status != 0 && r.Status != 503 {
+			t.Errorf("a waiting request ended with %d %s", r.Status, r.Body)
 		}
 	}
 	worker.prints("cannot take jobs")

@@ -29,7 +29,7 @@ func TestQuota_CoversQueuesAndServicesByName(t *testing.T) {
 	ann.send("POST queues/mail", strings.Repeat("x", 2000), 429, noSpace)
 	ann.send("POST queues/other", strings.Repeat("x", 2000), 201, "")
 	register := func(id string) int {
-		return ann.try(t.Context(), "PUT services/web/"+id+"?addr=127.0.0.1:80&ttl=600", "").status
+		return ann.try(t.Context(), "PUT services/web/"+id+"?addr=127.0.0.1:80&ttl=600", "").Status
 	}
 	if first, second := register("a"), register("b"); first >= 300 || second != 429 {
 		t.Errorf("two instances with a quota of one key have the statuses %d and %d", first, second)
@@ -58,7 +58,7 @@ func TestQuota_DoesNotCountFinishedJobs(t *testing.T) {
 			s.expect("DELETE "+s.expect("POST queues/mail/take", 200, "").claim("mail"), 204, "")
 		}
 	}
-	if findings := root.expect("GET findings", 200, "").body; strings.Contains(findings, "prefix-quota") {
+	if findings := root.expect("GET findings", 200, "").Body; strings.Contains(findings, "prefix-quota") {
 		t.Errorf("the empty queue has a finding: %s", findings)
 	}
 }
@@ -68,13 +68,13 @@ func TestQuota_KeepsTheHistoryOfAQueueFromFillingTheStore(t *testing.T) {
 	s, _ := start(t, "--quota-backend-bytes=16777216")
 	s.run("kvorum quota set --queue mail --bytes 1MiB")
 	value, random := make([]byte, 100<<10), rand.NewChaCha8([32]byte{})
-	r := response{status: 200}
-	for r.status < 300 {
+	r := response{Status: 200}
+	for r.Status < 300 {
 		_, _ = random.Read(value)
 		r = s.try(t.Context(), "PUT kv?key=/kvorum/queues/mail/x", string(value))
 	}
-	if !strings.Contains(r.body, noSpace) {
-		t.Fatalf("%d %s", r.status, r.body)
+	if !strings.Contains(r.Body, noSpace) {
+		t.Fatalf("%d %s", r.Status, r.Body)
 	}
 	s.send("POST queues/mail", string(value), 429, noSpace)
 	s.send("POST queues/other", "job", 201, "")
@@ -90,9 +90,9 @@ func TestQuota_StopsABusyQueueBeforeAnyOther(t *testing.T) {
 	jobs := 0
 	for ; ; jobs++ {
 		_, _ = random.Read(job)
-		if r := s.try(t.Context(), "POST queues/busy", string(job)); r.status != 201 {
-			if r.status != 429 {
-				t.Fatalf("the busy queue was stopped with %d %s", r.status, r.body)
+		if r := s.try(t.Context(), "POST queues/busy", string(job)); r.Status != 201 {
+			if r.Status != 429 {
+				t.Fatalf("the busy queue was stopped with %d %s", r.Status, r.Body)
 			}
 			break
 		}

@@ -76,9 +76,13 @@ func (c *cluster) bootstrap(size int) {
 	for range size {
 		c.newMember()
 	}
-	for _, m := range c.members {
-		c.start(m, "new")
-	}
+	harness.StartCluster(c.t, c.members, harness.Backend[*clusterMember]{
+		Identify: (*clusterMember).identity, Timeout: timeout,
+		Probe: func(m *clusterMember, ctx context.Context) error { return probeRead(ctx, m.client) },
+		Launch: func(m *clusterMember, initialCluster string) harness.Process {
+			return c.launch(m, initialCluster, "new")
+		},
+	})
 	c.ready()
 }
 
@@ -119,8 +123,14 @@ func (m *clusterMember) identity() harness.Member {
 
 func (c *cluster) start(m *clusterMember, state string) {
 	c.t.Helper()
-	own := m.identity().Flags(harness.InitialCluster(c.members, (*clusterMember).identity), "--initial-cluster-state="+state)
+	c.launch(m, harness.InitialCluster(c.members, (*clusterMember).identity), state)
+}
+
+func (c *cluster) launch(m *clusterMember, initialCluster, state string) *process {
+	c.t.Helper()
+	own := m.identity().Flags(initialCluster, "--initial-cluster-state="+state)
 	m.process = start(c.t, slices.Concat([]string{m.program, "server"}, own, c.flags, m.flags)...)
+	return m.process
 }
 
 func (c *cluster) status(m *clusterMember) *clientv3.StatusResponse {
@@ -137,24 +147,16 @@ func (c *cluster) status(m *clusterMember) *clientv3.StatusResponse {
 // leader returns the leader.
 func (c *cluster) leader() *clusterMember {
 	c.t.Helper()
-	var found *clusterMember
-	c.await("a leader", func() bool {
-		for _, m := range c.members {
-			if m.leads(c.t.Context()) {
-				found = m
-			}
-		}
-		return found != nil
-	})
-	return found
+	return harness.AwaitLeader(c.t, c.members, func(m *clusterMember) bool { return m.leads(c.t.Context()) })
 }
+
+func (c *cluster) others(m *clusterMember) []*clusterMember { return harness.Others(c.members, m) }
 
 // leads reports whether the member considers itself the leader.
 func (m *clusterMember) leads(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	s, err := m.client.Status(ctx, m.addr)
-	return err == nil && s.Leader == s.Header.MemberId
+	return harness.Leads(ctx, m.client, m.addr)
 }
 
 // list returns the member list of this member.
@@ -173,10 +175,7 @@ func (m *clusterMember) list(t testing.TB) (members []*pb.Member) {
 	return members
 }
 
-func (c *cluster) kill(m *clusterMember) {
-	_ = m.Process.Kill() // or it has ended
-	<-m.ended
-}
+func (c *cluster) kill(m *clusterMember) { m.Kill() }
 
 func (c *cluster) await(what string, is func() bool) {
 	c.t.Helper()

@@ -26,16 +26,6 @@ import (
 	"github.com/kvorum/kvorum/test/internal/network"
 )
 
-// others returns all members but one.
-func (c *cluster) others(m *clusterMember) (all []*clusterMember) {
-	for _, one := range c.members {
-		if one != m {
-			all = append(all, one)
-		}
-	}
-	return all
-}
-
 // plainConn returns a connection that retries nothing, so that the member hands no call back.
 func (m *clusterMember) plainConn(t *testing.T) *grpc.ClientConn {
 	t.Helper()

@@ -4,7 +4,6 @@ package crash
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"log"
 	"os/exec"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
@@ -93,47 +91,28 @@ func (p *process) code(t testing.TB) int { t.Helper(); return p.ExitCode(t) }
 // ready waits until the server answers a linearizable read.
 func (p *process) ready(t testing.TB, c *clientv3.Client) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	defer cancel()
-	go func() {
-		select {
-		case <-p.ended:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	for {
-		_, err := c.Get(ctx, "ready")
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("the server does not serve: %v\n%s", err, p.output)
-		}
+	probe := func(ctx context.Context) error { return probeRead(ctx, c) }
+	if err := harness.AwaitServing(p, timeout, probe); err != nil {
+		t.Fatalf("the server does not serve: %v\n%s", err, p.output)
 	}
+}
+
+func probeRead(ctx context.Context, c *clientv3.Client) error {
+	_, err := c.Get(ctx, "ready")
+	return err
 }
 
 func (s site) client(t testing.TB) *clientv3.Client { return client(t, s.addr) }
 
 func client(t testing.TB, endpoints ...string) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{
+	return harness.Connect(t, clientv3.Config{
 		Endpoints: endpoints,
-		Logger:    zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 5 * time.Millisecond, Multiplier: 1.5, MaxDelay: 20 * time.Millisecond},
 			MinConnectTimeout: time.Second, // else an attempt has no longer than the pause before the next
 		})},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil && !errors.Is(err, context.Canceled) {
-			t.Errorf("close client: %v", err)
-		}
-	})
-	return c
 }
 
 // rawMessage is sent as it is.

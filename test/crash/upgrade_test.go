@@ -13,12 +13,12 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
@@ -288,10 +288,5 @@ func (c *cluster) enableAuth() {
 // root returns a client that is an administrator, once authentication is enabled.
 func (c *cluster) root() *clientv3.Client {
 	c.t.Helper()
-	root, err := clientv3.New(clientv3.Config{Endpoints: c.c.Endpoints(), Username: "root", Password: "password", Logger: zap.NewNop()})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(func() { root.Close() })
-	return root
+	return harness.Connect(c.t, clientv3.Config{Endpoints: c.c.Endpoints(), Username: "root", Password: "password"})
 }

@@ -7,26 +7,22 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/logging"
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/socket"
-	"github.com/kvorum/kvorum/server"
 	"github.com/kvorum/kvorum/test/internal/harness"
+	"github.com/kvorum/kvorum/test/internal/harness/virtual"
 	"github.com/kvorum/kvorum/test/internal/memnet"
-	"github.com/kvorum/kvorum/test/wait"
 )
+
+const startTimeout = time.Minute
 
 // A cluster is servers and their clients. Its methods must be called from the goroutine of the test.
 type cluster struct {
@@ -48,8 +44,8 @@ type member struct {
 	flags              []string
 
 	// Of the latest start.
-	ready, ended chan struct{}
-	kill         func() // returns when the server has ended
+	server *virtual.Server
+	kill   func() // returns when the server has ended
 }
 
 // withCluster runs a test on virtual time, once the members m0, m1 and m2 serve.
@@ -63,13 +59,15 @@ func withCluster(t *testing.T, flags []string, test func(t *testing.T, c *cluste
 		for i := range 3 {
 			c.add(fmt.Sprint("m", i), flags...)
 		}
-		for _, m := range c.members {
-			m.flags = append(m.flags, harness.InitialCluster(c.members, (*member).identity))
-			m.start()
-		}
-		for _, m := range c.members {
-			m.awaitReady()
-		}
+		harness.StartCluster(t, c.members, harness.Backend[*member]{
+			Identify: (*member).identity, Timeout: startTimeout,
+			Probe: func(m *member, ctx context.Context) error { return m.server.AwaitReady(ctx) },
+			Launch: func(m *member, initialCluster string) harness.Process {
+				m.flags = append(m.flags, initialCluster)
+				m.start()
+				return m.server
+			},
+		})
 		c.all = c.client(c.members...)
 		test(t, c)
 	})
@@ -96,38 +94,25 @@ func (m *member) identity() harness.Member {
 
 // start starts the server, and returns before it serves.
 func (m *member) start() {
-	t := m.c.t
-	settings, _, err := config.ParseEmbedded(m.flags, nil)
+	t, sockets := m.c.t, m.host.Start()
+	server, err := virtual.Start(context.Background(), virtual.Options{
+		Flags: m.flags, Sockets: sockets, Logger: logging.NewTerminal(t.Output(), slog.LevelInfo).With("member", m.name),
+		Failed: func(err error) { t.Errorf("%s has ended: %v", m.name, err) },
+	})
 	must(t, err)
-	sockets, ready, ended := m.host.Start(), make(chan struct{}), make(chan struct{})
-	ctx, stop := context.WithCancelCause(socket.WithListen(resolve.WithNetwork(context.Background(), sockets.Dial), sockets.Listen))
-	go func() {
-		defer close(ended)
-		err := server.Run(ctx, server.Options{
-			Settings: settings, Logger: logging.NewTerminal(t.Output(), slog.LevelInfo).With("member", m.name),
-			Ready: func() { close(ready) }, DialPeer: sockets.Dial, NoDiskThread: true,
-		})
-		if ctx.Err() == nil {
-			t.Errorf("%s has ended: %v", m.name, err)
-		}
-	}()
-	m.ready, m.ended = ready, ended
+	m.server = server
 	m.kill = func() {
-		stop(server.ErrKilled)
+		server.Kill()
 		sockets.Kill()
-		<-ended
+		<-server.Exited()
 	}
 	t.Cleanup(m.kill)
 }
 
 func (m *member) awaitReady() {
 	m.c.t.Helper()
-	select {
-	case <-m.ready:
-	case <-m.ended:
-		m.c.t.FailNow() // start has reported it
-	case <-time.After(time.Minute):
-		m.c.t.Fatalf("%s does not serve", m.name)
+	if err := harness.AwaitServing(m.server, startTimeout, m.server.AwaitReady); err != nil {
+		m.c.t.Fatalf("%s does not serve: %v", m.name, err)
 	}
 }
 
@@ -152,22 +137,12 @@ func (m *member) cutOff() (heal func()) {
 	}
 }
 
-func (c *cluster) others(m *member) []*member {
-	return slices.DeleteFunc(slices.Clone(c.members), func(other *member) bool { return other == m })
-}
+func (c *cluster) others(m *member) []*member { return harness.Others(c.members, m) }
 
 // leader waits until a member leads. All members must be running.
 func (c *cluster) leader() *member {
 	c.t.Helper()
-	var i int
-	wait.For(c.t, "a leader", func() bool {
-		i = slices.IndexFunc(c.members, func(m *member) bool {
-			s, err := c.all.Status(within(c.t), m.url)
-			return err == nil && s.Leader == s.Header.MemberId
-		})
-		return i >= 0
-	})
-	return c.members[i]
+	return harness.AwaitLeader(c.t, c.members, func(m *member) bool { return harness.Leads(within(c.t), c.all, m.url) })
 }
 
 func (c *cluster) dialer() grpc.DialOption {
@@ -179,14 +154,11 @@ func (c *cluster) dialer() grpc.DialOption {
 // client returns etcd's client for some members.
 func (c *cluster) client(members ...*member) *clientv3.Client {
 	c.t.Helper()
-	cfg := clientv3.Config{DialOptions: []grpc.DialOption{c.dialer()}, Logger: zap.NewNop()}
+	cfg := clientv3.Config{DialOptions: []grpc.DialOption{c.dialer()}}
 	for _, m := range members {
 		cfg.Endpoints = append(cfg.Endpoints, m.url)
 	}
-	client, err := clientv3.New(cfg)
-	must(c.t, err)
-	c.t.Cleanup(func() { client.Close() })
-	return client
+	return harness.Connect(c.t, cfg)
 }
 
 // dial returns a connection that retries nothing.

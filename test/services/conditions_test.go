@@ -18,8 +18,8 @@ func TestKeys_HonorConditions(t *testing.T) {
 		const get, put, remove = "GET kv?key=a", "PUT kv?key=a", "DELETE kv?key=a"
 		n.with("If-Match", "*").want(put, "x", 412, "does not exist")
 		n.with("If-Match", `"0"`).want(put, "x", 412, "does not exist")
-		old := n.with("If-None-Match", "*").want(put, "1", 200, "").header.Get("ETag")
-		tag := n.with("If-Match", `"a,b", `+old).want(put, "2", 200, "").header.Get("ETag")
+		old := n.with("If-None-Match", "*").want(put, "1", 200, "").Header.Get("ETag")
+		tag := n.with("If-Match", `"a,b", `+old).want(put, "2", 200, "").Header.Get("ETag")
 		for _, write := range []string{put, remove} {
 			n.with("If-None-Match", "*").want(write, "", 412, "has the ETag")
 			n.with("If-Match", old).want(write, "", 412, "has the ETag")
@@ -29,7 +29,7 @@ func TestKeys_HonorConditions(t *testing.T) {
 		}
 		n.with("If-Match", old).want(get, "", 412, "")
 		n.with("If-None-Match", "W/"+tag).want(get, "", 304, "")
-		if got := n.with("If-None-Match", old).want(get, "", 200, "2").header.Get("ETag"); got != tag {
+		if got := n.with("If-None-Match", old).want(get, "", 200, "2").Header.Get("ETag"); got != tag {
 			t.Errorf("the get returns the ETag %s, and the put %s", got, tag)
 		}
 
@@ -37,7 +37,7 @@ func TestKeys_HonorConditions(t *testing.T) {
 		var won atomic.Int64
 		for i := range 8 {
 			swaps.Go(func() {
-				if n.with("If-Match", tag).send(put, fmt.Sprint(i)).status == http.StatusOK {
+				if n.with("If-Match", tag).send(put, fmt.Sprint(i)).Status == http.StatusOK {
 					won.Add(1)
 				}
 			})

@@ -37,8 +37,8 @@ func TestConsul_HonorsOrRejectsEachRequest(t *testing.T) {
 		} {
 			n.want("GET /v1/"+path, "", 200, want)
 		}
-		if r := n.want("GET /v1/health/service/web?passing", "", 200, "n1"); strings.Contains(r.body, "n2") {
-			t.Errorf("a failing instance is passing: %s", r.body)
+		if r := n.want("GET /v1/health/service/web?passing", "", 200, "n1"); strings.Contains(r.Body, "n2") {
+			t.Errorf("a failing instance is passing: %s", r.Body)
 		}
 		for _, name := range strings.Fields("ns partition peer sameness-group filter node-meta hash index max_stale") {
 			n.want("GET /v1/health/service/web?"+name+"=x", "", 400, name)

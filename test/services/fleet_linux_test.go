@@ -77,7 +77,7 @@ func startFleet(t *testing.T, size, keys int) *fleet {
 		template := "--template=" + writeFile(t, dir, "template", fmt.Sprintf(nginxTemplate, addr)) + ":" + dir + "/nginx.conf"
 		f.run("sync /web/ --once --user=team:pw " + template)
 		t.Cleanup(start(t, exec.Command("nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr")).Stop)
-		wait.For(t, "nginx", func() bool { return node{t: t, addr: addr}.with("Connection", "close").send("GET /", "").status == 200 })
+		wait.For(t, "nginx", func() bool { return node{t: t, addr: addr}.with("Connection", "close").send("GET /", "").Status == 200 })
 		m := &webMachine{dir: dir, args: []string{
 			"sync", "/web/", template, "--user=team:pw", "--report", fmt.Sprintf("--machine=web%02d", i),
 			"--exec=" + fmt.Sprintf(reloadCommand, dir), "--health=" + fmt.Sprintf(healthCommand, addr, dir),

@@ -31,8 +31,8 @@ func (n node) change(service, gone string, action func()) time.Duration {
 	r := n.want("GET services/"+service, "", 200, gone)
 	began := time.Now()
 	action()
-	for strings.Contains(r.body, gone) {
-		r = n.want("GET services/"+service+"?since="+r.header.Get("Kvorum-Revision"), "", 200, "")
+	for strings.Contains(r.Body, gone) {
+		r = n.want("GET services/"+service+"?since="+r.Header.Get("Kvorum-Revision"), "", 200, "")
 	}
 	return time.Since(began)
 }
@@ -116,7 +116,7 @@ func TestGoals_Heartbeats(t *testing.T) {
 					time.Sleep(time.Until(began.Add(length * time.Duration(i) / time.Duration(count))))
 					r := n.send(fmt.Sprintf("PUT services/s%d/n%d", i%500, i),
 						fmt.Sprintf("addr=10.%d.%d.%d:80&ttl=300", i>>16, i>>8&255, i&255))
-					if r.status != 200 {
+					if r.Status != 200 {
 						t.Errorf("heartbeat: %v", r)
 					}
 				}

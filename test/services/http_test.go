@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/harness"
 )
 
 func TestHTTP_InstanceLifecycle(t *testing.T) {
@@ -40,8 +41,8 @@ func TestHTTP_InstanceLifecycle(t *testing.T) {
 			t.Errorf("heartbeats have moved the revision from %s to %s", before, after)
 		}
 
-		since := n.want("GET services/web", "", 200, "").header.Get("Kvorum-Revision")
-		polled := make(chan response)
+		since := n.want("GET services/web", "", 200, "").Header.Get("Kvorum-Revision")
+		polled := make(chan harness.Response)
 		go func() { polled <- n.send("GET services/web?wait=100s&since="+since, "") }()
 		n.want("PUT services/other/x", "", 200, "")
 		select {
@@ -50,7 +51,7 @@ func TestHTTP_InstanceLifecycle(t *testing.T) {
 		case <-time.After(100 * time.Millisecond):
 		}
 		n.want("PUT services/web/n1/drain", "reason=update", 200, `"drained"`)
-		if r := <-polled; strings.Contains(r.body, `"n1"`) || !strings.Contains(r.body, `"n2"`) {
+		if r := <-polled; strings.Contains(r.Body, `"n1"`) || !strings.Contains(r.Body, `"n2"`) {
 			t.Errorf("the long poll has returned %v", r)
 		}
 		n.want("DELETE services/web/n1", "", 204, "")
@@ -67,7 +68,7 @@ func TestHTTP_InstanceLifecycle(t *testing.T) {
 		}
 		n.resolves("web", "NXDOMAIN")
 		// Only the lease of the endpoint that was drained is left to expire.
-		if leases := member.want("POST /v3/lease/leases", "{}", 200, "").body; strings.Count(leases, `"ID"`) > round+1 {
+		if leases := member.want("POST /v3/lease/leases", "{}", 200, "").Body; strings.Count(leases, `"ID"`) > round+1 {
 			t.Errorf("leases are left: %s", leases)
 		}
 	}
@@ -122,9 +123,7 @@ func TestHTTP_RejectsBadRequests(t *testing.T) {
 func TestHTTP_SharesKeysWithOtherPrograms(t *testing.T) {
 	t.Parallel()
 	_, n := startMember(t)
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{n.addr}})
-	must(t, err)
-	defer c.Close()
+	c := harness.Connect(t, clientv3.Config{Endpoints: []string{n.addr}})
 	resolver, err := endpoints.NewManager(c, "/kvorum/services/web")
 	must(t, err)
 	must(t, resolver.AddEndpoint(t.Context(), "/kvorum/services/web/go", endpoints.Endpoint{Addr: "10.0.0.9:80"}))
@@ -166,12 +165,12 @@ func TestHTTP_AppliesPermissions(t *testing.T) {
 		member.run(args)
 	}
 	cookie, err := http.ParseSetCookie(
-		member.want("POST session", `{"name":"ann","password":"pw"}`, 200, "").header.Get("Set-Cookie"))
+		member.want("POST session", `{"name":"ann","password":"pw"}`, 200, "").Header.Get("Set-Cookie"))
 	must(t, err)
 	caching, plain := member.startProxy("--services-user=proxy:pw"), member.startProxy()
 	for _, n := range []node{member, caching, plain} {
 		var login struct{ Token string }
-		must(t, json.Unmarshal([]byte(n.want("POST session", `{"name":"ann","password":"pw"}`, 200, "").body), &login))
+		must(t, json.Unmarshal([]byte(n.want("POST session", `{"name":"ann","password":"pw"}`, 200, "").Body), &login))
 		n.with("Authorization", login.Token).want("GET session", "", 200, `"user":"ann"`)
 		ann := n.as("ann")
 		ann.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=600", 200, `"passing"`)
@@ -252,7 +251,7 @@ func TestFolder_MissesNoChange(t *testing.T) {
 	poll := func(since, want string) string {
 		t.Helper()
 		return n.want("GET folder?prefix=/c/&wait=10m&since="+since, "", 200,
-			`"keys":`+want).header.Get("Kvorum-Revision")
+			`"keys":`+want).Header.Get("Kvorum-Revision")
 	}
 	n.want("PUT /v2/keys/c/d/a?value=1", "", 201, "")
 	since := poll("0", `{"d/a":"1"}`)

@@ -59,7 +59,7 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 		t.Helper()
 		for _, n := range []node{member, proxy} {
 			wait.For(t, "the machines "+want, func() bool {
-				return regexp.MustCompile(want).MatchString(n.as(user).send("GET machines?prefix=/c/", "").body)
+				return regexp.MustCompile(want).MatchString(n.as(user).send("GET machines?prefix=/c/", "").Body)
 			})
 		}
 	}
@@ -167,7 +167,7 @@ func TestReports_WorkWithVersion050(t *testing.T) {
 	n.start("sync", "/", template+"/all", "--report", "--machine=all", "--user=root:pw")
 	n.start("sync", "/c/", dir+"/new", "--report", "--machine=new", "--user=team:pw")
 	wait.For(t, "three current machines", func() bool {
-		return strings.Count(n.as("root").send("GET machines", "").body, `"current"`) == 3
+		return strings.Count(n.as("root").send("GET machines", "").Body, `"current"`) == 3
 	})
 	const confirmed = "Confirmed by 3 machine reports"
 	for _, user := range []string{"root", "team"} {
@@ -188,7 +188,7 @@ func TestApplyWait_ListsTheOutcomeOfEachMachine(t *testing.T) {
 	} {
 		agents[name] = n.start("sync", "/c/", dir+"/"+name, "--report", "--machine="+name, flag)
 	}
-	wait.For(t, "all machines", func() bool { return strings.Count(n.send("GET machines", "").body, `"current"`) == 4 })
+	wait.For(t, "all machines", func() bool { return strings.Count(n.send("GET machines", "").Body, `"current"`) == 4 })
 	agents["gone"].signal(syscall.SIGKILL)
 	agents["gone"].exit()
 	apply := n.start("apply", writeFile(t, dir, "c.yaml", "a: bad"), "/c/", "--wait=1h", "--command-timeout=1m", "--dial-timeout=1m")

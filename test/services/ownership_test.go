@@ -76,7 +76,7 @@ func TestGrants_InHintsWork(t *testing.T) {
 	requests := map[string]string{"PUT services/web/n1": "", "POST queues/mail": "job", "POST locks/cron": "owner=ann"}
 	n.run("role grant-permission team readwrite" + subjects)
 	for request, body := range requests {
-		if r := n.as("ann").send(request, body); r.status/100 != 2 {
+		if r := n.as("ann").send(request, body); r.Status/100 != 2 {
 			t.Errorf("%s: %v", request, r)
 		}
 	}

@@ -158,7 +158,7 @@ func TestPrograms_HAProxyAppliesWeights(t *testing.T) {
 	wait.For(t, "the canary to get 5 of 105 requests", func() bool {
 		counts := map[string]int{}
 		for range 210 {
-			counts[haproxy.send("GET /", "").body]++
+			counts[haproxy.send("GET /", "").Body]++
 		}
 		t.Log(counts)
 		return counts["canary"] >= 8 && counts["canary"] <= 12 && len(counts) == 2
@@ -233,11 +233,11 @@ http { access_log off;
 	defer load.Wait()
 	defer stop.Store(true)
 	for name, balancer := range map[string]node{"nginx": nginx, "HAProxy": haproxy} {
-		wait.For(t, name, func() bool { return balancer.send("GET /", "").status == 200 })
+		wait.For(t, name, func() bool { return balancer.send("GET /", "").Status == 200 })
 		load.Go(func() {
 			statuses := map[int]int{}
 			for ; !stop.Load(); time.Sleep(5 * time.Millisecond) {
-				statuses[balancer.with("Connection", "close").send("GET /", "").status]++
+				statuses[balancer.with("Connection", "close").send("GET /", "").Status]++
 			}
 			if t.Logf("%s: responses by status: %v", name, statuses); len(statuses) > 1 {
 				t.Errorf("requests through %s have failed", name)

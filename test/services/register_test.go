@@ -21,7 +21,7 @@ const quickChecks = "--check-interval=50ms"
 // backendAt returns the process of a backend.
 func backendAt(t *testing.T, addr string) *os.Process {
 	t.Helper()
-	pid, err := strconv.Atoi(node{t: t, addr: addr}.want("GET /", "", 200, "").body)
+	pid, err := strconv.Atoi(node{t: t, addr: addr}.want("GET /", "", 200, "").Body)
 	must(t, err)
 	p, err := os.FindProcess(pid)
 	must(t, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -151,16 +152,8 @@ func (f *fleet) applyAndKill(c *clientv3.Client, directive, victim string, step 
 	return version, killed
 }
 
-func (f *fleet) leader(c *clientv3.Client) (leader *process.Server) {
-	wait.For(f.t, "a leader", func() bool {
-		for _, s := range f.servers {
-			if r, err := c.Status(f.t.Context(), s.ClientAddr); err == nil && r.Leader == r.Header.MemberId {
-				leader = s
-			}
-		}
-		return leader != nil
-	})
-	return leader
+func (f *fleet) leader(c *clientv3.Client) *process.Server {
+	return harness.AwaitLeader(f.t, f.servers, func(s *process.Server) bool { return harness.Leads(f.t.Context(), c, s.ClientAddr) })
 }
 
 // BenchmarkRollout measures the stages 1,25%,100% with three members and 1,000 simulated machines, each with its own

@@ -32,11 +32,11 @@ func TestKeys_AcceptAnyBytes(t *testing.T) {
 			n.want("GET"+path, "", 404, "no key")
 			written := n.want("PUT"+path, value, 200, "")
 			r := n.want("GET"+path, "", 200, "")
-			if r.body != value || written.body != fmt.Sprintf(`{"revision":%s}`+"\n", r.header.Get("Kvorum-Revision")) {
-				t.Errorf("%q: %+v after %s", key, r, written.body)
+			if r.Body != value || written.Body != fmt.Sprintf(`{"revision":%s}`+"\n", r.Header.Get("Kvorum-Revision")) {
+				t.Errorf("%q: %+v after %s", key, r, written.Body)
 			}
-			if r.header.Get("Content-Type") != "application/octet-stream" || r.header.Get("X-Content-Type-Options") != "nosniff" {
-				t.Errorf("a browser may render the value: %v", r.header)
+			if r.Header.Get("Content-Type") != "application/octet-stream" || r.Header.Get("X-Content-Type-Options") != "nosniff" {
+				t.Errorf("a browser may render the value: %v", r.Header)
 			}
 			n.want("DELETE"+path, "", 200, `"deleted":true`)
 			n.want("DELETE"+path, "", 200, `"deleted":false`)
@@ -78,7 +78,7 @@ func TestRouter_ParsesAllRoutesAlike(t *testing.T) {
 	n.want("PUT kv?key=k", strings.Repeat("x", 70<<10), 200, "")
 	n.want("GET history?key=k&full=0", "", 200, `"truncated":true`)
 	for _, full := range []string{"full", "full=1", "full=true"} {
-		if r := n.want("GET history?key=k&"+full, "", 200, ""); strings.Contains(r.body, "truncated") {
+		if r := n.want("GET history?key=k&"+full, "", 200, ""); strings.Contains(r.Body, "truncated") {
 			t.Errorf("%s truncates the value", full)
 		}
 	}
@@ -139,14 +139,14 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 	member.awaits("GET services", "user name is empty") // the list of services notices a change within two seconds
 	for _, n := range []node{member, member.startProxy("--namespace=/team")} {
 		var held struct{ Fence string }
-		must(t, json.Unmarshal([]byte(n.as("root").want("POST locks/fence?ttl=1h", "", 200, "").body), &held))
+		must(t, json.Unmarshal([]byte(n.as("root").want("POST locks/fence?ttl=1h", "", 200, "").Body), &held))
 		for _, request := range []string{
 			"GET services/db", "PUT services/web/n1", "GET machines?prefix=/c/", "GET locks/a", "POST locks/b",
 			"PUT fenced?key=f&fence=" + held.Fence, "GET queues/a", "POST queues/b", "POST queues/c/take",
 			"PUT kv?key=-k", "DELETE kv?key=d", "GET kv?key=missing", "GET folder?prefix=/config/",
 		} {
 			var denial coord.ErrorBody
-			must(t, json.Unmarshal([]byte(n.as("ann").want(request, "", 403, "").body), &denial))
+			must(t, json.Unmarshal([]byte(n.as("ann").want(request, "", 403, "").Body), &denial))
 			if denial.Error != "etcdserver: permission denied" || len(denial.Grants) == 0 {
 				t.Fatalf("%s: %+v", request, denial)
 			}
@@ -158,13 +158,13 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 				}
 			}
 			wait.For(t, fmt.Sprint(request, " to succeed after ", denial.Grants), func() bool {
-				status := n.as("ann").send(request, "").status
+				status := n.as("ann").send(request, "").Status
 				return status/100 == 2 || status == 404
 			})
 		}
 		// The only grant for a list would expose the queues of other teams.
-		if r := n.as("ann").send("GET queues", ""); strings.Contains(r.body, "grant") || r.status != 200 && r.status != 403 {
-			t.Errorf("GET queues: %d %s", r.status, r.body)
+		if r := n.as("ann").send("GET queues", ""); strings.Contains(r.Body, "grant") || r.Status != 200 && r.Status != 403 {
+			t.Errorf("GET queues: %d %s", r.Status, r.Body)
 		}
 	}
 }

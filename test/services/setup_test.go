@@ -133,24 +133,17 @@ func (n node) as(user string) node {
 	return n.with("Authorization", r.Header.Get("Authorization"))
 }
 
-type response struct {
-	status int // 0: the request failed
-	header http.Header
-	body   string
-}
-
 // send sends a request such as "PUT services/web/n1". A path without a leading slash is below /api/v1/.
-func (n node) send(request, body string) response {
-	r := harness.Client{Addr: n.addr, Header: n.header}.Send(context.Background(), request, body)
-	return response{r.Status, r.Header, r.Body}
+func (n node) send(request, body string) harness.Response {
+	return harness.Client{Addr: n.addr, Header: n.header}.Send(context.Background(), request, body)
 }
 
 // want checks the status of a response, and that its body contains a text.
-func (n node) want(request, body string, status int, text string) response {
+func (n node) want(request, body string, status int, text string) harness.Response {
 	n.t.Helper()
 	r := n.send(request, body)
-	if r.status != status || !strings.Contains(r.body, text) {
-		n.t.Fatalf("%s %.80s: %d %s; want %d with %s", request, body, r.status, r.body, status, text)
+	if r.Status != status || !strings.Contains(r.Body, text) {
+		n.t.Fatalf("%s %.80s: %d %s; want %d with %s", request, body, r.Status, r.Body, status, text)
 	}
 	return r
 }
@@ -160,7 +153,7 @@ func (n node) awaits(request, text string) {
 	n.t.Helper()
 	wait.For(n.t, request+" to return "+text, func() bool {
 		r := n.send(request, "")
-		return r.status != 0 && strings.Contains(r.body, text)
+		return r.Status != 0 && strings.Contains(r.Body, text)
 	})
 }
 
@@ -171,11 +164,11 @@ func (n node) lists(query, want string) {
 		var list struct{ Instances []services.Instance }
 		r := n.send("GET services/"+query, "")
 		var got []string
-		_ = json.Unmarshal([]byte(r.body), &list) // the status says whether it is a list
+		_ = json.Unmarshal([]byte(r.Body), &list) // the status says whether it is a list
 		for _, in := range list.Instances {
 			got = append(got, in.ID+":"+string(in.Status))
 		}
-		return r.status == http.StatusOK && strings.Join(got, " ") == want
+		return r.Status == http.StatusOK && strings.Join(got, " ") == want
 	})
 }
 
@@ -202,7 +195,7 @@ func (n node) resolves(service, want string) {
 
 func (n node) revision() string {
 	n.t.Helper()
-	return n.want("GET folder?prefix=none", "", http.StatusOK, "").header.Get("Kvorum-Revision")
+	return n.want("GET folder?prefix=none", "", http.StatusOK, "").Header.Get("Kvorum-Revision")
 }
 
 func writeFile(t *testing.T, dir, name, text string) string {

@@ -40,13 +40,13 @@ func TestConsul_ThousandWatchersShareOneResponse(t *testing.T) {
 		must(t, err)
 		defer conn.Close()
 		_, err = fmt.Fprintf(conn, "GET /v1/health/service/web?index=%s HTTP/1.1\r\nHost: %s\r\n\r\n",
-			first.header.Get("X-Consul-Index"), n.addr)
+			first.Header.Get("X-Consul-Index"), n.addr)
 		must(t, err)
 		watchers.Go(func() {
 			r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 			if err != nil {
 				t.Error(err)
-			} else if size, err := io.Copy(io.Discard, r.Body); err != nil || size <= int64(len(first.body)) {
+			} else if size, err := io.Copy(io.Discard, r.Body); err != nil || size <= int64(len(first.Body)) {
 				t.Errorf("status %d with %d bytes: %v", r.StatusCode, size, err)
 			}
 		})
@@ -82,7 +82,7 @@ func TestFolder_TenThousandPollersCostNoRenewal(t *testing.T) {
 		n.want(fmt.Sprint("PUT kv?key=/config/", i), strings.Repeat("x", 1000), 200, "")
 	}
 	var held struct{ ID string }
-	must(t, json.Unmarshal([]byte(n.want("POST locks/report?ttl=10", "", 200, "").body), &held))
+	must(t, json.Unmarshal([]byte(n.want("POST locks/report?ttl=10", "", 200, "").Body), &held))
 	renewing, stop := context.WithCancel(t.Context())
 	var holder, pollers sync.WaitGroup
 	var renewals int
@@ -90,7 +90,7 @@ func TestFolder_TenThousandPollersCostNoRenewal(t *testing.T) {
 	holder.Go(func() {
 		for ; pause.For(renewing, 50*time.Millisecond); renewals++ {
 			began := time.Now()
-			if r := n.send("PUT locks/report/"+held.ID, ""); r.status != http.StatusOK {
+			if r := n.send("PUT locks/report/"+held.ID, ""); r.Status != http.StatusOK {
 				t.Errorf("a renewal: %v", r)
 			}
 			slowest = max(slowest, time.Since(began))
@@ -120,7 +120,7 @@ func TestFolder_TenThousandPollersCostNoRenewal(t *testing.T) {
 	}
 	// Each poll reads twice before it waits.
 	wait.For(t, "all polls to wait", func() bool {
-		reads := rangeCalls.FindStringSubmatch(n.want("GET /metrics", "", 200, "").body)
+		reads := rangeCalls.FindStringSubmatch(n.want("GET /metrics", "", 200, "").Body)
 		total, _ := strconv.ParseFloat(reads[1], 64)
 		return total >= 2*count
 	})

@@ -4,13 +4,13 @@
 package ttl
 
 import (
-	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/internal/harness"
@@ -36,16 +36,7 @@ func start(t *testing.T) site {
 }
 
 func (s site) proxy(namespace string) site {
-	listening, ended := make(chan net.Addr, 1), make(chan error, 1)
-	o := proxy.Options{Endpoints: []string{s.addr}, Listen: "127.0.0.1:0", Namespace: namespace, Listening: func(a net.Addr) { listening <- a }}
-	go func() { ended <- proxy.Run(s.t.Context(), o) }()
-	select {
-	case err := <-ended:
-		s.t.Fatal(err)
-	case address := <-listening:
-		s.t.Cleanup(func() { <-ended })
-		s.addr = address.String()
-	}
+	s.addr = proxytest.Start(s.t, proxy.Options{Endpoints: []string{s.addr}, Namespace: namespace})
 	return s
 }
 

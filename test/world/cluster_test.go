@@ -2,7 +2,6 @@ package world
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"io/fs"
@@ -13,11 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/proxy"
-	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/test/internal/harness/virtual"
 )
 
 const (
@@ -58,35 +56,27 @@ func (w *world) runMember(p *process) error {
 	if w.has(withBackups) && isOfCluster {
 		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
 	}
-	settings, _, err := config.ParseEmbedded(flags, nil)
+	running, err := virtual.Start(knob.WithDelay(p.ctx, p.delay), virtual.Options{
+		Flags: flags, Sockets: p.sockets, Logger: w.logger(p.name), Ready: func() { p.ready.Store(true) },
+	})
 	must(err)
-	ctx, stop := context.WithCancelCause(knob.WithDelay(context.WithoutCancel(p.ctx), p.delay))
-	defer stop(nil)
-	ended := make(chan error, 1)
-	go func() {
-		ended <- server.Run(ctx, server.Options{
-			Settings: settings, Logger: w.logger(p.name), Ready: func() { p.ready.Store(true) },
-			DialPeer: p.sockets.Dial, NoDiskThread: true,
-		})
-	}()
 	select {
-	case err := <-ended:
-		return err
+	case <-running.Exited():
+		return running.Stop()
 	case <-p.ctx.Done():
 	}
 	if !p.isKilled() {
-		stop(nil)
-		return <-ended
+		return running.Stop()
 	}
 
-	// A server within a process closes its files even after ErrKilled. Undo that, so that the next start has to recover.
+	// A server within a process closes its files even when it is killed. Undo that, so that the next start has to recover.
 	image := filepath.Join(p.dir, "image")
 	w.quiet <- struct{}{}
 	synctest.Wait()
 	must(copyDirectory(image, p.dataDir()))
 	<-w.quiet
-	stop(server.ErrKilled)
-	<-ended
+	running.Kill()
+	<-running.Exited()
 	must(os.RemoveAll(p.dataDir()))
 	return os.Rename(image, p.dataDir())
 }

@@ -8,6 +8,7 @@ package process
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os/exec"
@@ -116,10 +117,14 @@ func StartCluster(t testing.TB, size int, o Options) []*Server {
 		}
 		servers = append(servers, s)
 	}
-	for _, s := range servers {
-		s.initialCluster = harness.InitialCluster(servers, (*Server).identity)
-	}
-	RunAll(t, servers)
+	harness.StartCluster(t, servers, harness.Backend[*Server]{
+		Identify: (*Server).identity, Probe: (*Server).probe, Timeout: readyTime,
+		Launch: func(s *Server, initialCluster string) harness.Process {
+			s.initialCluster = initialCluster
+			s.launch()
+			return s.process()
+		},
+	})
 	return servers
 }
 
@@ -188,56 +193,45 @@ func (s *Server) process() *launch.Child { return s.runs[len(s.runs)-1] }
 
 func (s *Server) mustServe(t testing.TB) {
 	t.Helper()
-	if err := s.awaitReady(); err != nil {
+	if err := harness.AwaitServing(s.process(), readyTime, s.probe); err != nil {
 		t.Fatalf("%s does not serve: %v", s.binary, err)
 	}
 }
 
-// awaitReady waits until linearizable reads succeed, and until the server has
+// probe returns nil once linearizable reads succeed, and the server has
 // finished the writes that follow its start: etcd stores the cluster version
 // (since 3.6), and kvorum the name of the member.
-func (s *Server) awaitReady() error {
-	ctx, cancel := context.WithTimeout(context.Background(), readyTime)
-	defer cancel()
-	exited := s.process().Exited()
-	go func() {
-		select {
-		case <-exited:
-			cancel() // the process has exited
-		case <-ctx.Done():
-		}
-	}()
+func (s *Server) probe(ctx context.Context) error {
 	conn, err := s.dial()
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	for {
-		_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("ready")}, grpc.WaitForReady(true))
-		if err != nil && strings.Contains(err.Error(), "user name is empty") {
-			return nil // it serves, but only users
-		}
-		if err == nil {
-			var status *pb.StatusResponse
-			status, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-			var members *pb.MemberListResponse
-			if err == nil {
-				members, err = pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
-			}
-			stored := minor(status.GetStorageVersion())
-			if err == nil && (stored == minor(status.GetVersion()) || stored == "" && minor(status.GetVersion()) < "3.6") &&
-				!slices.ContainsFunc(members.Members, func(m *pb.Member) bool {
-					return m.ID == status.Header.MemberId && m.Name == ""
-				}) {
-				return nil
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(20 * time.Millisecond):
-		}
+	_, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("ready")}, grpc.WaitForReady(true))
+	if err != nil && strings.Contains(err.Error(), "user name is empty") {
+		return nil // it serves, but only users
 	}
+	if err != nil {
+		return err
+	}
+
+	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	stored, running := minor(status.StorageVersion), minor(status.Version)
+	if stored != running && (stored != "" || running >= "3.6") {
+		return fmt.Errorf("its storage version is %q, not %q", stored, running)
+	}
+
+	list, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.ID == status.Header.MemberId && m.Name == "" }) {
+		return errors.New("it has not published its name")
+	}
+	return nil
 }
 
 // AwaitFormat waits until a new cluster has raised its data format, which happens shortly after it starts to serve. Until

@@ -1,7 +1,9 @@
-// Package harness holds what all tests with whole servers share, whether those run as processes or on virtual time: the
-// flags that make a server a member of a cluster, and a client that sends HTTP requests and runs commands.
+// Package harness starts the clusters of tests, as processes or on virtual time, and has their clients.
 //
-// It neither builds nor links a server, so any test may import it.
+// StartCluster bootstraps a cluster on either backend: package launch runs a server as a process, and package virtual runs
+// it on virtual time. Most process tests call it through package process, which chooses the program and the addresses.
+//
+// This package neither builds nor links a server, so any test may import it.
 package harness
 
 import (
