@@ -23,6 +23,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -387,6 +388,7 @@ func TestTxn_LimitsCostlyOnesInProgress(t *testing.T) {
 
 // Large reads wait for each other, and small ones for none of them.
 func TestLargeReads_WaitForEachOther(t *testing.T) {
+	testenv.Full(t)
 	m := newMember(t, Options{LargeReadsMax: 1})
 	for i := range 40 {
 		if _, err := m.kv().Put(t.Context(), put(fmt.Sprintf("/k/%02d", i), strings.Repeat("x", 500<<10))); err != nil {

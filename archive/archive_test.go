@@ -81,6 +81,7 @@ func noise(n int) []byte {
 var noon = time.Date(2026, 12, 22, 12, 0, 0, 0, time.UTC)
 
 func TestArchive_ReturnsWhatWasSaved(t *testing.T) {
+	testenv.Full(t)
 	content := append(noise(partBytes+1<<20), make([]byte, 1<<20)...)
 	plainAndEncrypted(t, func(t *testing.T, o Options) { testReturnsWhatWasSaved(t, o, content) })
 }

@@ -235,6 +235,7 @@ func TestSavePieces_LeavesNothingOnAFullDisk(t *testing.T) {
 }
 
 func TestRead_NamesTheDamagedPiece(t *testing.T) {
+	testenv.Full(t)
 	inEachStore(t, func(t *testing.T, location string) {
 		a := open(t, Options{Location: location})
 		file := database(t, 0, someRows)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
@@ -265,6 +266,7 @@ func byPlan(t *testing.T, endpoint string, c planCase, revision int64) string {
 }
 
 func TestPlans_AreTheSameInCLIAndConsole(t *testing.T) {
+	testenv.Full(t)
 	p, runs := startPlanCluster(t), 0
 	oversized := strings.Repeat("x", 1_700_000) // not in planCases, which every command of a script initializes
 	for _, c := range planCases {

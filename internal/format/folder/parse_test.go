@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 type values = map[string]string
@@ -148,6 +150,7 @@ func TestParse_RejectsAmbiguousFiles(t *testing.T) {
 }
 
 func TestParse_RejectsExpansionEarly(t *testing.T) {
+	testenv.Full(t)
 	lines := func(n int, format string) string {
 		var out strings.Builder
 		for i := range n {

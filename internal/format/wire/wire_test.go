@@ -63,6 +63,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestDecode_MatchesPackageProto(t *testing.T) {
+	testenv.Full(t)
 	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	defer func() {

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -21,6 +22,7 @@ func TestTuneHeap_NeedsLittleMoreMemoryInBurst(t *testing.T) {
 		burst(t)
 		return
 	}
+	testenv.Full(t)
 	if testing.Short() {
 		t.Skip("allocates gigabytes")
 	}
