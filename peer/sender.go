@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/socket"
 )
 
@@ -102,9 +103,7 @@ func (s *sender) sendAtOnce(it item) (taken, wake bool) {
 
 // run keeps the channel connected until ctx ends.
 func (s *sender) run(ctx context.Context) {
-	o := &s.to.p.o
-	backoff := o.backoff()
-	delay := backoff.Next()
+	backoff := s.to.p.o.backoff()
 	for {
 		if s.channel == Calls && !s.waitForCall(ctx) {
 			break
@@ -125,25 +124,28 @@ func (s *sender) run(ctx context.Context) {
 			s.connectFailed(err)
 		}
 		s.noteEnd(connected, err)
+		delay := s.redialDelay(&backoff, err)
 		if connected && time.Since(began) > delay {
 			backoff.Reset()
-			delay = backoff.Next()
-			continue
-		}
-		if !s.waitBackoff(ctx, delay) {
+		} else if !s.waitBackoff(ctx, delay) {
 			break
-		}
-		delay = backoff.Next()
-		if s.channel == Urgent && errors.Is(err, syscall.ECONNREFUSED) {
-			// Redial a closed port often. A member that restarts without its data waits only briefly for such a
-			// connection, which keeps it from bootstrapping a second cluster.
-			delay = min(delay, 300*time.Millisecond)
-		}
-		if r, ok := refused(err); ok && r == Removed {
-			delay = 10 * o.BackoffMax // a removal is final
 		}
 	}
 	s.dropQueue(errUnreachable, true)
+}
+
+// redialDelay advances the backoff after an attempt that ended with err, and returns the pause before the next attempt.
+func (s *sender) redialDelay(backoff *pause.Backoff, err error) time.Duration {
+	backoff.Max = s.to.p.o.BackoffMax
+	if r, ok := refused(err); ok && r == Removed {
+		return 10 * backoff.Max // a removal is final
+	}
+	if s.channel == Urgent && errors.Is(err, syscall.ECONNREFUSED) {
+		// Redial a closed port often. A member that restarts without its data waits only briefly for such a
+		// connection, which keeps it from bootstrapping a second cluster. Later pauses double from this one.
+		backoff.Max = min(backoff.Max, 300*time.Millisecond)
+	}
+	return backoff.Next()
 }
 
 // waitForCall waits for the first call, so that channel Calls connects only
