@@ -129,7 +129,7 @@ func (r replacer) replace(ctx context.Context, h *target) ([]measure, error) {
 		return err
 	})
 	var mu sync.Mutex // protects value
-	value := r.values(byte(100 + h.round))
+	value := r.values(100)
 	puts := openLoop(sending, due, func(context.Context, int) error {
 		call, cancel := context.WithTimeout(ctx, steadyTimeout) // the last puts outlast sending
 		defer cancel()

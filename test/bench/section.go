@@ -27,7 +27,7 @@ type section struct {
 	in       string     // its group for --only; default: by its name
 	mutual   bool       // use mTLS for clients and members, even without --tls
 	repeated bool       // run each step once in each round, and report medians
-	apart    bool       // run all steps with one server before the other one starts
+	apart    bool       // only one server runs at a time, with a new cluster in each round
 	wrappers [][]string // as in product
 
 	// prepare runs once with each server, before the steps. It may be nil.
@@ -180,17 +180,24 @@ func (s *section) compare(ctx context.Context, o options, products [2]product, b
 	if !s.alone && !o.alone {
 		chosen = append(chosen, products[etcdColumn])
 	}
-	if !s.apart {
-		return s.run(ctx, o, dir, chosen)
+	rounds := 1
+	if s.repeated {
+		rounds = o.rounds
 	}
-	for _, p := range chosen {
-		err = errors.Join(err, s.run(ctx, o, dir, []product{p}))
+	if !s.apart {
+		return s.run(ctx, o, dir, chosen, rounds)
+	}
+	// A machine's speed drifts within minutes, so the servers alternate, although each round then needs a new cluster.
+	for round := 0; round < rounds && err == nil; round++ {
+		for place := range chosen {
+			err = errors.Join(err, s.run(ctx, o, dir, []product{chosen[(place+round)%len(chosen)]}, 1))
+		}
 	}
 	return err
 }
 
-// run starts the products and runs the steps.
-func (s *section) run(ctx context.Context, o options, dir string, products []product) error {
+// run starts the products, and runs each step for a number of rounds.
+func (s *section) run(ctx context.Context, o options, dir string, products []product, rounds int) error {
 	var targets []*target
 	var servers []*server
 	for _, p := range products {
@@ -224,10 +231,6 @@ func (s *section) run(ctx context.Context, o options, dir string, products []pro
 			s.Others = max(s.Others, m.share())
 		}
 	}()
-	rounds := 1
-	if s.repeated {
-		rounds = o.rounds
-	}
 	for number, step := range s.steps {
 		for round := range rounds {
 			for place := range targets {
