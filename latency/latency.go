@@ -77,8 +77,6 @@ type Recorder struct {
 	slowest atomic.Int64
 	period  atomic.Int64
 
-	pacer yield.Pacer
-
 	mu struct {
 		sync.Mutex
 		entries [entriesMax]Entry // by index
@@ -160,9 +158,6 @@ func (l *Recorder) Applied(index uint64, writes int, began, ended time.Time) Ent
 	applied := *e
 	l.mu.Unlock()
 
-	if begin, end, known := applied.Stage(ApplyWait); known && writes > 0 {
-		l.pacer.Observe(time.Duration(end-begin), ended)
-	}
 	if applied.queued != 0 {
 		for s := range Answer {
 			if begin, end, known := applied.Stage(s); known {
@@ -178,10 +173,7 @@ func (l *Recorder) Answered(writes int, took time.Duration) {
 	l.stages[Answer].ObserveN(took.Seconds(), uint64(writes))
 }
 
-// Pacer returns the pacer for the member's bulk work, which follows the stage ApplyWait.
-func (l *Recorder) Pacer() *yield.Pacer {
-	if l == nil {
-		return nil
-	}
-	return &l.pacer
-}
+// Pacer returns a pacer that never pauses.
+//
+// Deprecated: A member does not pace its work.
+func (l *Recorder) Pacer() *yield.Pacer { return nil }

@@ -35,7 +35,7 @@ func (o *Options) checkLogExists() error {
 // openTable opens the table, read-only unless this start creates it.
 func (o *Options) openTable(s *storage) (*state.Machine, error) {
 	options := o.stateOptions(guardedFS{o.FS, s.lost}, s.tableFailed)
-	options.FS = &pacedFS{FS: budgetedFS{options.FS, s.budget}, pacer: o.Latency.Pacer()}
+	options.FS = budgetedFS{options.FS, s.budget}
 	options.ReadOnly = !o.Fresh || o.Restored
 	options.Damaged = s.reportDamage
 	options.Working = func(what string, begins bool) {

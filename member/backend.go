@@ -82,15 +82,10 @@ func (m *Member) Status() backend.Status {
 // ExpiredNodes returns how many v2 keys have expired since the start.
 func (m *Member) ExpiredNodes() uint64 { return m.applied.expiredNodes.Load() }
 
-// Snapshot returns a snapshot for a backup, whose reads yield to writes. Just after a bootstrap or restore, it waits for
-// the history ID.
+// Snapshot returns a snapshot for a backup. Just after a bootstrap or restore, it waits for the history ID.
 func (m *Member) Snapshot() (*state.Snapshot, error) {
 	m.identity.awaitLineage()
-	s, err := m.machine.Snapshot()
-	if err == nil {
-		s.Pace(m.o.Latency.Pacer().Steps)
-	}
-	return s, err
+	return m.machine.Snapshot()
 }
 
 // Size returns the size of the stored data in bytes, and how much of it is in use.

@@ -71,6 +71,8 @@ func (m *Machine) Snapshot() (*Snapshot, error) {
 }
 
 // Pace makes each later scan get a function from steps, and call it with the size of each row. That function may block.
+//
+// Deprecated: Pause in the writer or the visiting function instead.
 func (s *Snapshot) Pace(steps func() func(bytes int)) { s.rows = pacedRows{s.rows, steps} }
 
 type pacedRows struct {

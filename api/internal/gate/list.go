@@ -5,8 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/base/yield"
-	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -20,7 +18,7 @@ type List struct {
 }
 
 // List begins to read r, which has no filters, from view, if the client may read all of its keys. All pieces are of one
-// revision. A long list takes turns with the client's other scans, and yields to writes.
+// revision. A long list takes turns with the client's other scans.
 func (rs *Reads) List(ctx context.Context, view *state.View, r *pb.RangeRequest) (List, error) {
 	if r.CountOnly || r.SortTarget != pb.RangeRequest_KEY {
 		whole, err := rs.Range(ctx, view, r)
@@ -38,21 +36,17 @@ func (rs *Reads) List(ctx context.Context, view *state.View, r *pb.RangeRequest)
 	next, more := view.List(q, counted.Count)
 	counted.More = more
 
-	step, read := rs.steps(), 0
+	isFirst := true
 	return List{counted, func(visit func(pair []byte) bool) (bool, error) {
-		step(read)
 		turn := LargeRead{Reads: rs, Context: ctx}
 		defer turn.End()
-		if read > 0 {
+		if !isFirst {
 			if err := turn.Scan(); err != nil {
 				return false, err
 			}
 		}
-		read = 0
-		return next(func(pair []byte) bool {
-			read += len(pair)
-			return visit(pair)
-		})
+		isFirst = false
+		return next(visit)
 	}}, nil
 }
 
@@ -68,30 +62,5 @@ func listOf(a state.Answer) List {
 	}}
 }
 
-// steps is yield.Pacer.Steps for a response. Its first largeResponseBytes do not yield: a client that reads less is no
-// less urgent than one that writes.
-func (rs *Reads) steps() func(bytes int) {
-	step, total := rs.pacer.Steps(), 0
-	return func(bytes int) {
-		if total += bytes; total > largeResponseBytes {
-			step(bytes)
-		}
-	}
-}
-
-// Paced returns pieces that yield to writes if there are many.
-func (rs *Reads) Paced(p rpc.Pieces) rpc.Pieces { return pacedPieces{p, rs.steps()} }
-
-type pacedPieces struct {
-	rpc.Pieces
-	step func(bytes int)
-}
-
-func (p pacedPieces) Next(out []byte) ([]byte, error) {
-	next, err := p.Pieces.Next(out)
-	p.step(len(next) - len(out))
-	return next, err
-}
-
 // ListPieceBytes is the size at which a piece of a List should end.
-const ListPieceBytes = yield.StepBytes
+const ListPieceBytes = 128 << 10

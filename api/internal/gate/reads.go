@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/yield"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
@@ -22,7 +21,6 @@ type Reads struct {
 	auth    *Auth
 	clients *Clients
 	memory  *Memory
-	pacer   *yield.Pacer
 
 	batches rpc.Batcher[state.Outcome]
 	large   chan struct{} // holds a value for each large read in progress
@@ -37,7 +35,6 @@ func newReads(o Options, gate *Gate) *Reads {
 	seconds := o.Metrics.Histograms("etcd_server_range_duration_seconds", "Time to assemble the response to a range request.", metric.Doubling(0.0001, 20), "success")
 	rs := &Reads{
 		backend: gate.backend, limiter: gate.Limiter, auth: gate.Auth, clients: gate.Clients, memory: gate.Memory,
-		pacer:        o.Latency.Pacer(),
 		large:        make(chan struct{}, o.LargeReadsMax),
 		text:         make(chan struct{}, 1),
 		ranges:       o.Metrics.Counter("etcd_mvcc_range_total", "Range requests served by this member."),

@@ -65,7 +65,7 @@ func (s *server) readRange(ctx context.Context, view *state.View, r *pb.RangeReq
 		return out, err
 	}
 	if pieces != nil {
-		rpc.AnswerInPieces(ctx, s.gate.Reads.Paced(pieces))
+		rpc.AnswerInPieces(ctx, pieces)
 		return out, nil
 	}
 	return state.AppendAnswer(out, a), nil
