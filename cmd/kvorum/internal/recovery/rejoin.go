@@ -97,17 +97,26 @@ func checkJoin(join []string, token string) error {
 // printAfterRestore prints what follows the start of a restored member: what happens to the certificates, and how
 // the other members return. peerURLs are those of the member, if they are known.
 func printAfterRestore(w io.Writer, dataDir string, peerURLs []string) {
-	switch _, err := certificate.OpenAuthority(certificate.Dir(dataDir)); {
-	case err == nil:
+	switch {
+	case keepsAuthority(dataDir):
 		fmt.Fprintln(w, "The cluster keeps its CA, so the certificates of clients stay valid.")
 	case len(peerURLs) > 0:
 		fmt.Fprint(w, procedure.Rejoin(peerURLs))
 		return
 	default:
-		fmt.Fprintf(w, "If the cluster issued its own certificates and has no --authority-file, it gets a new CA: "+
-			"clients need\n%s and new certificates (kvorum cert client).\n",
-			certificate.ClientFile(certificate.Dir(dataDir)))
+		warnOfNewAuthority(w, dataDir)
 		fmt.Fprintln(w, "If it did not issue its own, the server logs the command for the other members instead.")
 	}
 	fmt.Fprint(w, procedure.RejoinWithToken(dataDir))
+}
+
+func keepsAuthority(dataDir string) bool {
+	_, err := certificate.OpenAuthority(certificate.Dir(dataDir))
+	return err == nil
+}
+
+func warnOfNewAuthority(w io.Writer, dataDir string) {
+	fmt.Fprintf(w, "If the cluster issued its own certificates and has no --authority-file, it gets a new CA: "+
+		"clients need\n%s and new certificates (kvorum cert client).\n",
+		certificate.ClientFile(certificate.Dir(dataDir)))
 }

@@ -241,7 +241,7 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 				printPrefixSteps(out, prefix, o.DataDir)
 				return nil
 			}
-			printNextSteps(out, o.DataDir, r.Kept, chosen)
+			printNextSteps(out, o.DataDir, r.Kept, chosen, isPodCommand())
 			return nil
 		},
 	})
@@ -258,11 +258,23 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 	return cmd
 }
 
+// isPodCommand reports whether this process is the command of a container in Kubernetes. That container ends with it, so
+// no further command can be run there.
+func isPodCommand() bool { return os.Getpid() == 1 && os.Getenv("KUBERNETES_SERVICE_HOST") != "" }
+
 // printNextSteps prints how to start the restored cluster.
 // chosen is false if dataDir is the default.
-func printNextSteps(out io.Writer, dataDir, previous string, chosen bool) {
+func printNextSteps(out io.Writer, dataDir, previous string, chosen, inPod bool) {
 	if previous != "" {
 		fmt.Fprintf(out, "The previous data is now in %s. Delete it when you no longer need it.\n", previous)
+	}
+	if inPod {
+		if !keepsAuthority(dataDir) {
+			warnOfNewAuthority(out, dataDir)
+		}
+		fmt.Fprintln(out, "If this is the state that you expect, delete the volumes of the other members, and then start all members.\n"+
+			"The empty ones join this one. See \"Restore a backup\" in docs/kubernetes.md.")
+		return
 	}
 	fmt.Fprint(out, procedure.StartRestored(local.StartCommand(dataDir, dataDir)))
 	if all := local.DataDirs(); !chosen && previous == "" && len(all) > 1 {
