@@ -1796,7 +1796,7 @@ components:
       type: object
       required: [used, free, quota, growth_per_day, level]
       properties:
-        free: {type: integer, format: int64}
+        free: {type: integer, format: int64, description: Deprecated. Always 0 because the used space includes no free pages.}
         growth_per_day: {type: integer, format: int64, nullable: true}
         level: {type: string}
         quota: {type: integer, format: int64, nullable: true}

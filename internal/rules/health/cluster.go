@@ -63,7 +63,7 @@ type Alarm struct {
 // Space is what the state takes on disk, in bytes.
 type Space struct {
 	Used         int64  `json:"used"`
-	Free         int64  `json:"free"` // the part of it that holds no data
+	Free         int64  `json:"free" doc:"Deprecated. Always 0 because the used space includes no free pages."`
 	Quota        *int64 `json:"quota"`
 	GrowthPerDay *int64 `json:"growth_per_day"`
 	Level        string `json:"level"` // good, or that of the finding quota-almost-used
