@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/staging"
-	"github.com/kvorum/kvorum/internal/base/writebehind"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
@@ -40,7 +39,7 @@ func (sn *snapshots) write(ctx context.Context, index uint64, w io.Writer) (*raf
 	err = proto.Unmarshal(s.Configuration, members)
 	if err == nil {
 		began := time.Now()
-		err = writebehind.Copy(w, s.Write)
+		err = s.Write(w)
 		sn.seconds.Observe(time.Since(began).Seconds())
 	}
 	if err := errors.Join(err, s.Close()); err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -28,23 +29,53 @@ type sentSnapshot struct {
 	data []byte
 	at   staging.Position
 	view *state.View
+
+	hasFiles bool
 }
 
 // leaderSnapshots returns snapshots of successive states.
-func leaderSnapshots(t *testing.T, count int) (all []sentSnapshot) {
-	source := memoryMachine(t)
+func leaderSnapshots(t *testing.T, count int) []sentSnapshot {
+	return snapshotsOf(t, memoryMachine(t), count, func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, 3000) })
+}
+
+// snapshotsWithFiles returns two successive snapshots that contain both rows and files.
+func snapshotsWithFiles(t *testing.T) []sentSnapshot {
+	source, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "/table"})
+	check(t, err)
+	t.Cleanup(func() { check(t, source.Close()) })
+	sent := snapshotsOf(t, source, 3, func(i int) []byte {
+		value := make([]byte, []int{260 << 10, 260 << 10, 100}[i])
+		rand.NewChaCha8([32]byte{byte(i)}).Read(value)
+		return value
+	})[1:]
+	if !sent[0].hasFiles || !sent[1].hasFiles {
+		t.Fatal("a snapshot has only rows")
+	}
+	return sent
+}
+
+// recordedTransfer is a staging.Transfer to a member that accepts files.
+type recordedTransfer struct {
+	bytes.Buffer
+	files bytes.Buffer // a copy of what was written to Files
+}
+
+func (r *recordedTransfer) Files() io.Writer { return io.MultiWriter(&r.Buffer, &r.files) }
+
+// snapshotsOf puts values into an empty state machine, and returns a snapshot after each.
+func snapshotsOf(t *testing.T, source *state.Machine, count int, value func(i int) []byte) (all []sentSnapshot) {
 	check(t, source.Bootstrap(Genesis(0xc, []state.Member{
 		{ID: testID, PeerURLs: []string{"http://localhost:1"}, Learner: true},
 		{ID: leaderID, PeerURLs: []string{"http://localhost:2"}},
 	})))
 	for i := range count {
-		put := command(t, state.Put, &pb.PutRequest{Key: fmt.Append(nil, i), Value: bytes.Repeat([]byte{byte(i)}, 3000)})
+		put := command(t, state.Put, &pb.PutRequest{Key: fmt.Append(nil, i), Value: value(i)})
 		_, err := source.Apply([]state.Entry{{Index: source.View().Index + 1, Term: 2, Commands: [][]byte{put}}})
-		check(t, err)
-		var data bytes.Buffer
+		check(t, errors.Join(err, source.Flush()))
+		var data recordedTransfer
 		index, err := source.WriteSnapshot(&data)
 		check(t, err)
-		all = append(all, sentSnapshot{data.Bytes(), staging.Position{Index: uint64(index), Term: 2}, source.View()})
+		all = append(all, sentSnapshot{data.Bytes(), staging.Position{Index: uint64(index), Term: 2}, source.View(), data.files.Len() > 0})
 	}
 	return all
 }
@@ -105,7 +136,15 @@ func tableFolders(t *testing.T, o Options) []string {
 // A new member receives a snapshot, and a second one that arrives before the first is installed. The power fails before
 // each change to the disk. The member must start without a repair, with a whole state that is no older than what it had.
 func TestPowerLoss_DuringSnapshotsLeavesOldOrNewState(t *testing.T) {
-	sent, h := leaderSnapshots(t, 2), newHistory()
+	t.Run("rows", func(t *testing.T) { cutPowerDuringSnapshots(t, leaderSnapshots(t, 2)) })
+	t.Run("files", func(t *testing.T) {
+		testenv.Full(t)
+		cutPowerDuringSnapshots(t, snapshotsWithFiles(t))
+	})
+}
+
+func cutPowerDuringSnapshots(t *testing.T, sent []sentSnapshot) {
+	h := newHistory()
 	c := &powerCutter{
 		disk: newDisk(vfs.NewCrashableMem()), h: h, rng: rand.New(rand.NewPCG(testenv.Seed(t), 0)),
 		each: 1, all: testenv.ByTier(false, false, true),

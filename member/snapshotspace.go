@@ -25,7 +25,8 @@ const snapshotRetry = 15 * time.Second
 // restoreMargin returns by how much a table may be larger than the snapshot that it is restored from.
 func restoreMargin(snapshotBytes int64) int64 { return snapshotBytes/16 + 1<<20 }
 
-// admitChunk is called before each write of a snapshot, whose final size is unknown. Both sizes are of uncompressed data.
+// admitChunk is called before each write of a snapshot, whose final size is unknown. Both sizes count rows
+// uncompressed, and files as they are stored.
 func (s *snapshotSpace) admitChunk(received, chunk int64) error {
 	more := chunk + restoreMargin(received)
 	err := s.disks.budget.claim(more)

@@ -140,7 +140,7 @@ func (m *Member) openPeers() (err error) {
 	if err != nil {
 		return err
 	}
-	staging.ReceiveInto(m.peers, m.snapshots.begin)
+	staging.ReceiveInto(m.peers, m.snapshots.begin, !m.witness && m.o.State.Memory == nil)
 	m.handleCalls()
 	members := membershipOf(m.machine.View())
 	if members.Index == 0 {

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/klauspost/compress/s2"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/base/staging"
 )
 
 func TestSnapshot_IsCompressedAndContinues(t *testing.T) {
@@ -37,6 +40,39 @@ func TestSnapshot_IsCompressedAndContinues(t *testing.T) {
 	}
 	if received := b.p.metrics.receivedBytes.With("1").Value(); received > size/2 {
 		t.Errorf("the member received %d bytes for a snapshot of %d", received, size)
+	}
+}
+
+func TestSnapshot_HasFilesOnlyIfAccepted(t *testing.T) {
+	const part = 2<<20 + 17
+	data := bytes.Repeat([]byte("abc"), part)
+	for _, accepted := range []bool{false, true} {
+		a, b := start(t, 1, func(o *Options) {
+			o.WriteSnapshot = func(_ context.Context, _ uint64, w io.Writer) (*pb.SnapshotMetadata, error) {
+				for i, to := range []io.Writer{w, cmp.Or(w.(staging.Transfer).Files(), w), w} {
+					if _, err := to.Write(data[i*part:][:part]); err != nil {
+						return nil, err
+					}
+				}
+				return metadata(70), nil
+			}
+		}), start(t, 2)
+		b.p.mu.Lock()
+		b.p.acceptsFiles = accepted
+		b.p.mu.Unlock()
+		x := behind(t, a, b)
+		connected(t, a, b)
+		left := x.cutSnapshots(b, 1, 600<<10) // only uncompressed data is that long
+		sendUntilTaken(a, b)
+		b.next()
+		got, err := os.ReadFile(<-b.files)
+		must(t, err)
+		if wasCut := left() == 0; !bytes.Equal(got, data) || accepted && !wasCut {
+			t.Errorf("files accepted: %t: the data differs, or the connection was not cut", accepted)
+		}
+		if received := b.p.metrics.receivedBytes.With("1").Value(); (received > part/2) != accepted {
+			t.Errorf("files accepted: %t: the member received %d bytes", accepted, received)
+		}
 	}
 }
 

@@ -49,6 +49,7 @@ type hello struct {
 	keepsParts   bool   // the sender keeps the received part of a snapshot for the next connection
 	infersEnds   bool   // the sender accepts messages without From and To
 	decompresses bool   // the sender accepts compressed chunks of snapshots
+	acceptsFiles bool   // the sender accepts snapshots that contain files of the table
 	callback     uint64 // if not 0, the attempt number under which the receiver requested this connection
 	hasLeader    bool   // the sender follows a leader, or leads
 	token        uint64 // see Run
@@ -63,6 +64,7 @@ const (
 	hasLeaderFlag    = 4
 	infersEndsFlag   = 8
 	decompressesFlag = 16
+	acceptsFilesFlag = 32
 )
 
 // Reason is why a member refuses or ends a connection.
@@ -225,6 +227,9 @@ func (h *hello) append(b []byte) []byte {
 	if h.infersEnds {
 		flags |= infersEndsFlag
 	}
+	if h.acceptsFiles {
+		flags |= acceptsFilesFlag
+	}
 	if h.decompresses {
 		flags |= decompressesFlag
 	}
@@ -326,6 +331,7 @@ func parseHello(b []byte) (*hello, error) {
 		h.hasLeader = b[0]&hasLeaderFlag != 0
 		h.infersEnds = b[0]&infersEndsFlag != 0
 		h.decompresses = b[0]&decompressesFlag != 0
+		h.acceptsFiles = b[0]&acceptsFilesFlag != 0
 		b = b[1+8:]
 		if len(b) > 8 { // absent in versions without history IDs
 			encoded, _, _ := cutText(b[8:])

@@ -272,7 +272,9 @@ type Peers struct {
 	metrics metrics
 	epoch   time.Time
 
-	beginSnapshot func() (staging.Writer, error) // immutable once Run is called
+	// Immutable once Run is called; see staging.ReceiveInto.
+	beginSnapshot func() (staging.Writer, error)
+	acceptsFiles  bool
 
 	attempts atomic.Uint64
 	members  atomic.Pointer[map[uint64]*member] // copied on write under mu
@@ -454,7 +456,7 @@ func (p *Peers) hello(channel Channel, to uint64) hello {
 		cluster: p.o.Cluster, from: p.o.ID, to: to, incarnation: p.o.Incarnation,
 		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks, infersEnds: true,
 		keepsParts: p.o.SnapshotPause > 0, hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(),
-		decompresses: true,
+		decompresses: true, acceptsFiles: p.acceptsFiles,
 	}
 	for _, m := range p.mu.membership.Members {
 		if m.ID == p.o.ID {

@@ -14,7 +14,11 @@ import (
 )
 
 func init() {
-	staging.ReceiveInto = func(peers any, begin func() (staging.Writer, error)) { peers.(*Peers).beginSnapshot = begin }
+	staging.ReceiveInto = func(peers any, begin func() (staging.Writer, error), acceptsFiles bool) {
+		p := peers.(*Peers)
+		p.beginSnapshot = begin
+		p.acceptsFiles = acceptsFiles
+	}
 }
 
 // receiveSnapshot receives the snapshot of a connection and answers whether it

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -44,10 +45,12 @@ type transfer struct {
 	unconfirmed [][]byte       // the chunks from confirmed to end
 	spare       [][]byte       // buffers of chunks that were confirmed
 	compressor  compressor
+	filesEnd    int64 // offset of the end of the last write to Files; chunks up to there are sent as they are
 
-	link      *link // nil: not connected
-	resumable bool  // the other member keeps what it has received
-	failure   error // why the transfer has failed
+	link       *link // nil: not connected
+	resumable  bool  // the other member keeps what it has received
+	sendsFiles bool  // the snapshot may contain files; see staging.Transfer
+	failure    error // why the transfer has failed
 
 	// Retry state, which is reset when a connection breaks after making progress.
 	broken   time.Time
@@ -88,6 +91,22 @@ func (t *transfer) Write(b []byte) (int, error) {
 		}
 	}
 	return n, nil
+}
+
+// Files implements staging.Transfer.
+func (t *transfer) Files() io.Writer {
+	if !t.sendsFiles {
+		return nil
+	}
+	return fileWriter{t}
+}
+
+// fileWriter writes data that is already compressed.
+type fileWriter struct{ t *transfer }
+
+func (w fileWriter) Write(b []byte) (int, error) {
+	w.t.filesEnd = w.t.end + int64(len(w.t.chunk)+len(b))
+	return w.t.Write(b)
 }
 
 // emptyChunk returns a buffer for the next chunk.
@@ -167,6 +186,10 @@ func (t *transfer) connect() error {
 	if t.resumable && !keepsParts {
 		return finalError{errors.New("peer: the other member can no longer resume snapshots")}
 	}
+	if t.sendsFiles && !conn.hello.acceptsFiles { // it was rolled back before it had confirmed anything
+		return finalError{errors.New("peer: the other member no longer accepts files in snapshots")}
+	}
+	t.sendsFiles = conn.hello.acceptsFiles
 	if keepsParts {
 		t.announce.Context = binary.BigEndian.AppendUint64(nil, t.number)
 	}
@@ -195,7 +218,8 @@ func (t *transfer) sendChunks(l *link) error {
 		}
 		chunk := t.unconfirmed[(l.sent-t.confirmed)/chunkBytes]
 		kind, payload := frameChunk, chunk
-		if l.conn.hello.decompresses { // an earlier version would close the connection at an unknown frame
+		isFile := l.sent+int64(len(chunk)) <= t.filesEnd
+		if l.conn.hello.decompresses && !isFile { // an earlier version would close the connection at an unknown frame
 			kind, payload = t.compressor.frame(chunk)
 		}
 		if err := l.conn.writeFrame(kind, payload); err != nil {

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
+	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state/internal/auth"
 	"github.com/kvorum/kvorum/state/internal/lease"
@@ -28,6 +30,9 @@ import (
 // The first payload is snapshotMagic and the identity of the table. The following ones
 // contain rows: length of the key uvarint | key | length of the value uvarint | value.
 // The last payload is empty.
+//
+// In a staging.Transfer, a file of the table may take the place of its rows. It is a series of rows with an empty key,
+// whose values are its pieces. An empty piece ends it. Such a snapshot is never stored.
 const (
 	frameHeadBytes = 12
 	frameBytes     = 256 << 10 // a frame ends with the row that reaches this size
@@ -182,7 +187,7 @@ func (m *Machine) WriteSnapshot(w io.Writer) (Index, error) {
 	return s.Index, nil
 }
 
-// Write writes the snapshot. It needs memory for one frame.
+// Write writes the snapshot. It needs memory for one frame and, if w leads to another member, for one file of the table.
 func (s *Snapshot) Write(w io.Writer) error {
 	if err := s.write(w); err != nil {
 		return fmt.Errorf("state: write snapshot: %w", err)
@@ -202,19 +207,23 @@ func (s *Snapshot) write(w io.Writer) error {
 	if s.ForWitness {
 		end = []byte{table.Members + 1}
 	}
-	err := s.rows.Scan([]byte{table.Meta}, end, func(key, value []byte) bool {
+	row := func(key, value []byte) bool {
 		if s.ForWitness && !isWitnessRow(key) {
 			return true
 		}
-		f.payload = binary.AppendUvarint(f.payload, uint64(len(key)))
-		f.payload = append(f.payload, key...)
-		f.payload = binary.AppendUvarint(f.payload, uint64(len(value)))
-		f.payload = append(f.payload, value...)
-		if len(f.payload) >= frameBytes {
-			failed = f.flush()
-		}
+		failed = f.addRow(key, value)
 		return failed == nil
-	})
+	}
+	var err error
+	source, hasFiles := s.rows.(table.FileSource)
+	if transfer, ok := w.(staging.Transfer); ok && hasFiles && transfer.Files() != nil {
+		err = source.ScanFiles([]byte{table.Meta}, end, row, func(content []byte) bool {
+			failed = f.addFile(transfer, content)
+			return failed == nil
+		})
+	} else {
+		err = s.rows.Scan([]byte{table.Meta}, end, row)
+	}
 	if err = errors.Join(err, failed); err != nil {
 		return err
 	}
@@ -230,6 +239,28 @@ type frameWriter struct {
 	w       io.Writer
 	number  uint64
 	payload []byte
+}
+
+func (f *frameWriter) addRow(key, value []byte) error {
+	f.payload = binary.AppendUvarint(f.payload, uint64(len(key)))
+	f.payload = append(f.payload, key...)
+	f.payload = binary.AppendUvarint(f.payload, uint64(len(value)))
+	f.payload = append(f.payload, value...)
+	if len(f.payload) < frameBytes {
+		return nil
+	}
+	return f.flush()
+}
+
+func (f *frameWriter) addFile(to staging.Transfer, content []byte) error {
+	f.w = to.Files()
+	defer func() { f.w = to }()
+	for piece := range slices.Chunk(content, frameBytes) {
+		if err := f.addRow(nil, piece); err != nil {
+			return err
+		}
+	}
+	return f.addRow(nil, nil)
 }
 
 // flush writes the payload as a frame.
@@ -264,10 +295,12 @@ type snapshotParser struct {
 	identity func(encoded []byte) error // called first
 	row      func(key, value []byte)    // the bytes are valid until it returns
 	endFrame func() error               // called after the rows of each frame
+	files    table.FileBatch            // nil: a file is an error
 
 	number  uint64 // of the current frame
 	frame   []byte // what has arrived of that frame, including its head
 	lastKey []byte
+	inFile  bool // a file has begun and not ended
 	ended   bool
 }
 
@@ -331,24 +364,43 @@ func (p *snapshotParser) parsePayload(payload []byte) error {
 		return p.identity(encoded)
 	}
 	if len(payload) == 0 {
+		if p.inFile {
+			return fmt.Errorf("unfinished file: %w", errSnapshot)
+		}
 		p.ended = true
 		return nil
 	}
 	for len(payload) > 0 {
-		key, n := cutBytes(payload)
-		if n == 0 || bytes.Compare(p.lastKey, key) >= 0 {
-			return fmt.Errorf("row after %x: %w", p.lastKey, errSnapshot)
+		key, keySize := cutBytes(payload)
+		value, valueSize := cutBytes(payload[keySize:])
+		err := errSnapshot
+		if keySize > 0 && valueSize > 0 {
+			err = p.addRow(key, value)
 		}
-		p.lastKey = append(p.lastKey[:0], key...)
-		payload = payload[n:]
-		value, n := cutBytes(payload)
-		if n == 0 {
-			return fmt.Errorf("row after %x: %w", p.lastKey, errSnapshot)
+		if err != nil {
+			return fmt.Errorf("row after %x: %w", p.lastKey, err)
 		}
-		payload = payload[n:]
-		p.row(key, value)
+		payload = payload[keySize+valueSize:]
 	}
 	return p.endFrame()
+}
+
+// addRow passes on a row or a piece of a file.
+func (p *snapshotParser) addRow(key, value []byte) (err error) {
+	switch isPiece := len(key) == 0 && p.files != nil; {
+	case isPiece && len(value) > 0:
+		p.inFile = true
+		return p.files.WriteFile(value)
+	case isPiece && p.inFile:
+		p.inFile = false
+		p.lastKey, err = p.files.EndFile(p.lastKey)
+		return err
+	case p.inFile || bytes.Compare(p.lastKey, key) >= 0:
+		return errSnapshot
+	}
+	p.lastKey = append(p.lastKey[:0], key...)
+	p.row(key, value)
+	return nil
 }
 
 // checkEnded returns an error unless the last frame has arrived.

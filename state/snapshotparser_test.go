@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -30,6 +31,29 @@ func parseInPieces(t *testing.T, snapshot []byte, size int) string {
 		}
 	}
 	return fmt.Sprint(&found, p.checkEnded())
+}
+
+// filesUpToM accepts every file, and says that its last key is "m".
+type filesUpToM struct{ table.FileBatch }
+
+func (filesUpToM) WriteFile([]byte) error         { return nil }
+func (filesUpToM) EndFile([]byte) ([]byte, error) { return []byte("m"), nil }
+
+func TestSnapshotParser_AcceptsOnlyWholeFilesInOrder(t *testing.T) {
+	const rowA, rowZ, piece, end = "\x01a\x00", "\x01z\x00", "\x00\x01.", "\x00\x00"
+	for rows, want := range map[string]error{
+		rowA + piece + piece + end + piece + end + rowZ: nil,
+
+		piece:              errSnapshot,
+		end:                errSnapshot,
+		piece + rowZ + end: errSnapshot,
+		piece + end + rowA: errSnapshot,
+	} {
+		p := snapshotParser{number: 1, row: func(_, _ []byte) {}, endFrame: func() error { return nil }, files: filesUpToM{}}
+		if err := errors.Join(p.parsePayload([]byte(rows)), p.parsePayload(nil)); !errors.Is(err, want) {
+			t.Errorf("%q: %v, want %v", rows, err, want)
+		}
+	}
 }
 
 // The input is parsed as a snapshot, and as the payload of a frame, which a fuzzer cannot give valid checksums.

@@ -22,7 +22,7 @@ func init() {
 // twice, and the second pass cannot begin before the transfer has ended. So the rows go directly into a new table, a
 // stage, while the state machine continues to use the current one. A stage passes through three states:
 //
-//  1. Open. A snapshotWriter verifies the frames and adds their rows. The position row is written last.
+//  1. Open. A snapshotWriter verifies the frames and adds their rows and files. The position row is written last.
 //  2. Sealed. The stage is durable and closed, so it needs no memory while Raft decides. Raft may never accept it, and
 //     another snapshot may arrive meanwhile, so there can be several.
 //  3. Installed. The stage is opened and loaded, and the table's marker is moved to it atomically.
@@ -52,6 +52,9 @@ func (a *stagingArea) Begin() (staging.Writer, error) {
 	w, err := a.machine.newSnapshotWriter()
 	if err != nil {
 		return nil, fmt.Errorf("state: receive snapshot: %w", err)
+	}
+	if !a.machine.options.Witness {
+		w.files, _ = w.batch.(table.FileBatch)
 	}
 	a.countWriters(1)
 	return stagingWriter{w, a}, nil
@@ -245,6 +248,11 @@ func (w *snapshotWriter) checkPosition(want staging.Position) error {
 
 // complete commits the last rows.
 func (w *snapshotWriter) complete() error {
+	if w.files != nil {
+		if err := w.files.AdoptFiles(); err != nil { // must precede the position row
+			return err
+		}
+	}
 	if member := w.machine.member; member != 0 {
 		w.batch.Set(memberKey, memberRow(member))
 	}

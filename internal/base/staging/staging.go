@@ -14,8 +14,9 @@ var (
 	AreaOf func(machine any) Area
 
 	// ReceiveInto makes a *peer.Peers pass each incoming snapshot to a Writer from begin, instead of storing it in a file.
-	// Options.SnapshotReceived then gets no file name. It must be called before Run.
-	ReceiveInto func(peers any, begin func() (Writer, error))
+	// Options.SnapshotReceived then gets no file name. It must be called before Run. If acceptsFiles is set, snapshots may
+	// contain files of the sender's table.
+	ReceiveInto func(peers any, begin func() (Writer, error), acceptsFiles bool)
 )
 
 // Position is the last log entry that a snapshot contains.
@@ -32,6 +33,16 @@ type Writer interface {
 
 	// Discard removes what was written.
 	Discard() error
+}
+
+// A Transfer is the destination of an outgoing snapshot. Package peer passes one to its Options.WriteSnapshot, and
+// state.Snapshot.Write recognizes it.
+type Transfer interface {
+	io.Writer
+
+	// Files returns a writer for the parts of the same stream that consist of the table's files, which are already
+	// compressed. It returns nil if the receiver accepts only rows.
+	Files() io.Writer
 }
 
 // ErrNotStaged means that an Area has no snapshot of a position.

@@ -3,7 +3,7 @@
 // cache of blocks. If a row is written only once, its file is enough: a File has the index of its
 // blocks in memory and reads a row with one system call, in half the CPU time of Get.
 //
-// The package also scans such files, and writes them for Pebble to ingest.
+// The package also scans such files, verifies them for a copy, and writes them for Pebble to ingest.
 package rowfile
 
 import (
@@ -136,7 +136,7 @@ type cursor struct {
 	env  block.ReadEnv
 	rows colblk.DataBlockIter
 
-	sequence uint64 // sequence number of the row that blockRows is visiting
+	trailer pebble.InternalKeyTrailer // sequence number and kind of the row that blockRows is visiting
 }
 
 var cursors = sync.Pool{New: func() any {

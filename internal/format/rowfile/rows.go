@@ -53,6 +53,10 @@ func (f *File) ValueBytes() (int, error) {
 func (f *File) Rows(visit func(key, value []byte, deleted bool) error) error {
 	c := cursors.Get().(*cursor)
 	defer cursors.Put(c)
+	return f.rows(c, visit)
+}
+
+func (f *File) rows(c *cursor, visit func(key, value []byte, deleted bool) error) error {
 	for _, b := range f.blocks {
 		if err := f.blockRows(c, b, visit); err != nil {
 			return fmt.Errorf("rowfile: read block: %w", err)
@@ -72,7 +76,7 @@ func (f *File) blockRows(c *cursor, b place, visit func(key, value []byte, delet
 		return err
 	}
 	for row := c.rows.First(); row != nil && err == nil; row = c.rows.Next() {
-		c.sequence = uint64(row.SeqNum())
+		c.trailer = row.K.Trailer
 		switch row.Kind() {
 		case pebble.InternalKeyKindSet, pebble.InternalKeyKindSetWithDelete:
 			err = visit(row.K.UserKey, row.InPlaceValue(), false)

@@ -63,7 +63,7 @@ func (f *File) Salvage(visit func(Change), lost func()) error {
 	defer cursors.Put(c)
 	for _, b := range f.blocks {
 		err := f.blockRows(c, b, func(key, value []byte, deleted bool) error {
-			visit(Change{Key: key, Value: value, Deleted: deleted, Sequence: c.sequence})
+			visit(Change{Key: key, Value: value, Deleted: deleted, Sequence: uint64(c.trailer.SeqNum())})
 			return nil
 		})
 		if err != nil {

@@ -39,13 +39,21 @@ type Writer struct {
 
 // Create creates a file. The Writer calls visit for each row, on another goroutine and before Close returns.
 func Create(fs vfs.FS, name string, o sstable.WriterOptions, visit func(key, value []byte)) (*Writer, error) {
+	file, err := CreateSyncing(fs, name)
+	if err != nil {
+		return nil, err
+	}
+	table := sstable.NewWriter(writable{file, bufio.NewWriterSize(file, chunkBytes)}, o)
+	return &Writer{filling: new(pebble.Batch), chunk: new(pebble.Batch), table: table, visit: visit}, nil
+}
+
+// CreateSyncing creates an empty file that starts its write-back as it grows.
+func CreateSyncing(fs vfs.FS, name string) (vfs.File, error) {
 	file, err := fs.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, fmt.Errorf("rowfile: create: %w", err)
 	}
-	file = vfs.NewSyncingFile(file, vfs.SyncingFileOptions{BytesPerSync: writeBackBytes})
-	table := sstable.NewWriter(writable{file, bufio.NewWriterSize(file, chunkBytes)}, o)
-	return &Writer{filling: new(pebble.Batch), chunk: new(pebble.Batch), table: table, visit: visit}, nil
+	return vfs.NewSyncingFile(file, vfs.SyncingFileOptions{BytesPerSync: writeBackBytes}), nil
 }
 
 // Reserve adds a row, and returns its key and value for the caller to fill in before the next call. Keys must ascend.

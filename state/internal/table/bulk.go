@@ -23,6 +23,7 @@ type bulkBatch struct {
 	diskBatch
 	options *pebble.Options
 	failed  error
+	copies  copies
 
 	// The current file. While it is open, its writer's goroutine owns the other fields.
 	file       *rowfile.Writer // nil: none
@@ -90,6 +91,13 @@ func (b *bulkBatch) endFile() {
 		b.failed = err
 		b.removeFile()
 	}
+	b.resetHeads()
+}
+
+// hasHeads reports whether the heads of the current file should be saved.
+func (b *bulkBatch) hasHeads() bool { return !b.noHeads && b.table.worthHeads(b.valueBytes/b.rows) }
+
+func (b *bulkBatch) resetHeads() {
 	b.heads, b.noHeads, b.rows, b.valueBytes = b.heads[:0], false, 0, 0
 }
 
@@ -102,7 +110,7 @@ func (b *bulkBatch) ingest() error {
 	if err := rowfile.Ingest(t.db, t.path(bulkFile)); err != nil {
 		return err
 	}
-	if b.noHeads || !t.worthHeads(b.valueBytes/b.rows) {
+	if !b.hasHeads() {
 		return nil
 	}
 	// The heads are at hand, whereas ScanHeads would have to read the file again. No other file has these keys,
@@ -112,7 +120,7 @@ func (b *bulkBatch) ingest() error {
 		return err
 	}
 	info := tables[0].TableInfo
-	return t.sealHeads(info, append(appendHeadsHead(nil, info), b.heads...))
+	return t.sealHeads(t.headsPath(info), append(appendHeadsHead(nil, info), b.heads...))
 }
 
 // removeFile removes a file that Pebble has not ingested.
@@ -140,6 +148,9 @@ func (b *bulkBatch) Close() {
 		_ = b.file.Close() // its rows are not needed
 		b.file = nil
 		b.removeFile()
+	}
+	if b.copies.current != nil {
+		_ = b.copies.current.Close() // it is discarded with the table
 	}
 	b.diskBatch.Close()
 }

@@ -27,7 +27,11 @@ const directBytes = 256 << 10
 //
 // Pebble reads everything else. It also takes over if a file cannot be read, and reports any damage.
 func (s *diskSnapshot) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	c := scanCursor{next: bytes.Clone(from), visit: visit}
+	return s.ScanFiles(from, to, visit, nil)
+}
+
+func (s *diskSnapshot) ScanFiles(from, to []byte, visit func(key, value []byte) bool, file func([]byte) bool) error {
+	c := scanCursor{next: bytes.Clone(from), visit: visit, file: file}
 	size := 0
 	err := scan(s.snap, from, to, func(key, value []byte) bool {
 		size += len(key) + len(value)
@@ -60,7 +64,10 @@ func (s *diskSnapshot) Scan(from, to []byte, visit func(key, value []byte) bool)
 type scanCursor struct {
 	visit   func(key, value []byte) bool
 	next    []byte // the lowest key that has not been passed
-	stopped bool   // visit has returned false
+	stopped bool   // visit or file has returned false
+
+	file    func(content []byte) bool // nil: only rows are passed
+	content []byte                    // buffer for file
 }
 
 // pass visits a row, and reports whether the scan continues.
@@ -83,7 +90,7 @@ var errLeaveFile = errors.New("table: end of direct scan")
 // scanFile passes as many rows of an isolated file as it can, possibly none. It ignores errors, because the caller
 // continues at the cursor with Pebble.
 func (s *diskSnapshot) scanFile(info pebble.TableInfo, c *scanCursor) {
-	if _, found, _ := s.Get(info.Largest.UserKey); !found {
+	if _, found, _ := s.Get(info.Largest.UserKey); !found || s.passWhole(info, c) {
 		return
 	}
 	f, err := rowfile.OpenScan(s.table.opts.FS, s.table.path(fileName(info.FileNum)))
@@ -104,6 +111,26 @@ func (s *diskSnapshot) scanFile(info pebble.TableInfo, c *scanCursor) {
 		}
 		return nil
 	})
+}
+
+// passWhole passes the content of an isolated file if it can, and reports whether it did.
+func (s *diskSnapshot) passWhole(info pebble.TableInfo, c *scanCursor) bool {
+	t := s.table
+	if c.file == nil || bytes.Compare(c.next, info.Smallest.UserKey) > 0 {
+		return false
+	}
+	if int64(info.Size) > 2*t.fileBytes() { // earlier versions wrote larger files, which would take too much memory
+		return false
+	}
+	// The file is verified before its first byte is passed. Damage is thus found here, where it can be repaired.
+	content, err := rowfile.ReadPlain(t.opts.FS, t.path(fileName(info.FileNum)), int(info.Size), c.content)
+	if err != nil {
+		return false
+	}
+	c.content = content
+	c.next = append(append(c.next[:0], info.Largest.UserKey...), 0)
+	c.stopped = !c.file(content)
+	return true
 }
 
 // isolatedFiles returns the files from SplitKey on whose rows no memtable or other file deletes or interleaves,

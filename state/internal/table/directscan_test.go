@@ -93,6 +93,11 @@ func TestSnapshotScan_MatchesPebble(t *testing.T) {
 			change()
 			snapshots = append(snapshots, snapshotOf(t, w))
 			older := snapshots[random.IntN(i+1)]
+			if i == 11 {
+				copied, _ := copyOf(t, older)
+				mustHaveSameRows(t, copied, older)
+				copied.Close()
+			}
 			compare(snapshots[i], nil, []byte{0xff}, 0)
 			compare(older, nil, []byte{0xff}, random.IntN(2*int(rows)))
 			compare(older, rowKey(random.Uint64N(rows/2)), rowKey(rows-random.Uint64N(rows/2)), 0)

@@ -194,7 +194,7 @@ func (t *disk) makeHeads(info pebble.TableInfo, onlyLarge bool) ([]byte, error) 
 		return nil, t.unreadable(path, err)
 	}
 	if large {
-		if err := t.sealHeads(info, bytes.Clone(b)); err != nil {
+		if err := t.sealHeads(t.headsPath(info), bytes.Clone(b)); err != nil {
 			return nil, err
 		}
 	}
@@ -205,8 +205,8 @@ func (t *disk) makeHeads(info pebble.TableInfo, onlyLarge bool) ([]byte, error) 
 func (t *disk) worthHeads(valueBytes int) bool { return valueBytes >= headsValueBytes && t.hasSpace() }
 
 // sealHeads appends the checksum to the content of a file of heads, and writes it. It takes ownership of b.
-func (t *disk) sealHeads(info pebble.TableInfo, b []byte) error {
-	return t.writeHeads(t.headsPath(info), binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
+func (t *disk) sealHeads(path string, b []byte) error {
+	return t.writeHeads(path, binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
 }
 
 // writeHeads writes a file of heads, or leaves that to Activate.

@@ -6,8 +6,12 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // Pebble's manifest lists the files of a table. Its first record has all files at one time, and each later one has the
@@ -22,17 +26,21 @@ import (
 // stored rows as too new, and lets old values shadow new ones. Pebble syncs the second record before it uses a manifest
 // that lists files, so a crash never leaves the first one alone.
 
-// Tags of the fields with which the first record begins. Its files follow.
+// Tags of the fields of a record, in their order.
 const (
 	comparerTag     = 1 // a string that names the order of the keys; no other record has it
 	logNumberTag    = 2
 	nextFileTag     = 3
 	lastSequenceTag = 4
+	newFileTag      = 100 // level, number, size, first and last key, lowest and highest sequence number
 )
 
-// checkManifest returns an error if a record of the manifest in a folder is intact but out of place, or if the last
-// sequence number is lost. It leaves all other damage to Pebble.
-func checkManifest(fs FS, dir string) error {
+// checkManifest returns the error of scanManifest.
+func checkManifest(fs FS, dir string) error { return scanManifest(fs, dir, func(string, []byte) {}) }
+
+// scanManifest calls visit for the records of the manifest in a folder. It returns an error if a record is intact but out of
+// place, or if the last sequence number is lost. It leaves all other damage to Pebble.
+func scanManifest(fs FS, dir string, visit func(path string, content []byte)) error {
 	name, err := atomicfs.ReadMarker(fs, dir, "manifest")
 	if err != nil {
 		return fmt.Errorf("table: read marker: %w", err)
@@ -62,23 +70,95 @@ func checkManifest(fs FS, dir string) error {
 		case (content[0] == comparerTag) != (number == 0):
 			return fmt.Errorf("table: cannot read %s: record %d belongs elsewhere", path, number)
 		}
-		needsNext = number == 0 && listsFiles(content)
+		needsNext = number == 0 && parseRecord(content).listsFiles
+		visit(path, content)
 	}
 }
 
-// listsFiles reports whether the first record of a manifest has more than its initial fields.
-func listsFiles(b []byte) bool {
-	for len(b) > 0 {
+// recordStart has the initial fields of a record. An absent number is 0.
+type recordStart struct {
+	nextFile, lastSequence uint64
+	listsFiles             bool // more fields follow
+}
+
+func parseRecord(b []byte) (r recordStart) {
+	for len(b) > 0 && !r.listsFiles {
+		tag := b[0]
 		value, size := binary.Uvarint(b[1:])
-		rest := b[1+max(size, 0):]
-		switch b[0] {
+		b = b[1+max(size, 0):]
+		switch tag {
 		case comparerTag:
-			b = rest[min(value, uint64(len(rest))):]
-		case logNumberTag, nextFileTag, lastSequenceTag:
-			b = rest
+			b = b[min(value, uint64(len(b))):]
+		case logNumberTag:
+		case nextFileTag:
+			r.nextFile = value
+		case lastSequenceTag:
+			r.lastSequence = value
 		default:
-			return true
+			r.listsFiles = true
 		}
 	}
-	return false
+	return r
+}
+
+// lowestLevel is the last level of Pebble's tree.
+const lowestLevel = uint64(len(pebble.Options{}.Levels) - 1)
+
+// manifest is the manifest of a closed table, in memory.
+type manifest struct {
+	path    string
+	records [][]byte
+}
+
+func readManifest(fs FS, dir string) (m manifest, err error) {
+	err = scanManifest(fs, dir, func(path string, content []byte) { m = manifest{path, append(m.records, content)} })
+	return m, err
+}
+
+// addFiles adds a record that puts files into the lowest level. They get consecutive numbers, of which it returns the first.
+func (m *manifest) addFiles(files []pebble.TableInfo) (firstNumber uint64) {
+	var lastSequence uint64
+	for _, content := range m.records {
+		r := parseRecord(content)
+		firstNumber = max(firstNumber, r.nextFile)
+		lastSequence = max(lastSequence, r.lastSequence)
+	}
+	for _, f := range files {
+		lastSequence = max(lastSequence, uint64(f.LargestSeqNum))
+	}
+	b := appendUvarints(nil, nextFileTag, firstNumber+uint64(len(files)), lastSequenceTag, lastSequence)
+	for i, f := range files {
+		b = appendUvarints(b, newFileTag, lowestLevel, firstNumber+uint64(i), f.Size)
+		for _, key := range []pebble.InternalKey{f.Smallest, f.Largest} {
+			encoded := make([]byte, key.Size())
+			key.Encode(encoded)
+			b = append(appendUvarints(b, uint64(len(encoded))), encoded...)
+		}
+		b = appendUvarints(b, uint64(f.SmallestSeqNum), uint64(f.LargestSeqNum))
+	}
+	m.records = append(m.records, b)
+	return firstNumber
+}
+
+func appendUvarints(b []byte, values ...uint64) []byte {
+	for _, v := range values {
+		b = binary.AppendUvarint(b, v)
+	}
+	return b
+}
+
+// write replaces the manifest's file, and syncs its folder.
+func (m *manifest) write(fs FS) error {
+	temporary := m.path + ".new"
+	f, err := fs.Create(temporary, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	records := record.NewWriter(f)
+	for _, content := range m.records {
+		if _, err = records.WriteRecord(content); err != nil {
+			break
+		}
+	}
+	return durable.ReplaceIn(fs, f, temporary, m.path, errors.Join(err, records.Close()))
 }

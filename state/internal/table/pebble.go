@@ -57,7 +57,7 @@ type Options struct {
 
 // disk is a table on Pebble.
 type disk struct {
-	// Immutable after open and Activate.
+	// Immutable after open, Activate and AdoptFiles.
 	opts   Options
 	name   string // name of the table's folder in opts.Dir
 	db     *pebble.DB
@@ -108,6 +108,8 @@ func (f *failure) get() error {
 const (
 	markerName   = "table"
 	folderPrefix = "table-"
+
+	// Members send each other files of this format, so a newer one needs a new flag in the hello of package peer.
 	pebbleFormat = pebble.FormatValueSeparation
 )
 
@@ -490,7 +492,11 @@ func (t *disk) Close() error {
 }
 
 func (t *disk) closeDB() error {
-	if err := errors.Join(t.files.close(), t.db.Close()); err != nil {
+	err := t.files.close()
+	if t.db != nil { // nil after AdoptFiles has failed
+		err = errors.Join(err, t.db.Close())
+	}
+	if err != nil {
 		return fmt.Errorf("table: close: %w", err)
 	}
 	if t.mu.retired { // not changed after Close
