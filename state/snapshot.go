@@ -386,15 +386,14 @@ func (p *snapshotParser) parsePayload(payload []byte) error {
 }
 
 // addRow passes on a row or a piece of a file.
-func (p *snapshotParser) addRow(key, value []byte) (err error) {
+func (p *snapshotParser) addRow(key, value []byte) error {
 	switch isPiece := len(key) == 0 && p.files != nil; {
 	case isPiece && len(value) > 0:
 		p.inFile = true
 		return p.files.WriteFile(value)
 	case isPiece && p.inFile:
 		p.inFile = false
-		p.lastKey, err = p.files.EndFile(p.lastKey)
-		return err
+		return p.files.EndFile()
 	case p.inFile || bytes.Compare(p.lastKey, key) >= 0:
 		return errSnapshot
 	}

@@ -33,23 +33,23 @@ func parseInPieces(t *testing.T, snapshot []byte, size int) string {
 	return fmt.Sprint(&found, p.checkEnded())
 }
 
-// filesUpToM accepts every file, and says that its last key is "m".
-type filesUpToM struct{ table.FileBatch }
+// anyFiles accepts every file.
+type anyFiles struct{ table.FileBatch }
 
-func (filesUpToM) WriteFile([]byte) error         { return nil }
-func (filesUpToM) EndFile([]byte) ([]byte, error) { return []byte("m"), nil }
+func (anyFiles) WriteFile([]byte) error { return nil }
+func (anyFiles) EndFile() error         { return nil }
 
-func TestSnapshotParser_AcceptsOnlyWholeFilesInOrder(t *testing.T) {
+func TestSnapshotParser_AcceptsOnlyWholeFiles(t *testing.T) {
 	const rowA, rowZ, piece, end = "\x01a\x00", "\x01z\x00", "\x00\x01.", "\x00\x00"
 	for rows, want := range map[string]error{
 		rowA + piece + piece + end + piece + end + rowZ: nil,
 
-		piece:              errSnapshot,
-		end:                errSnapshot,
-		piece + rowZ + end: errSnapshot,
-		piece + end + rowA: errSnapshot,
+		piece:                     errSnapshot,
+		end:                       errSnapshot,
+		piece + rowZ + end:        errSnapshot,
+		rowZ + piece + end + rowA: errSnapshot,
 	} {
-		p := snapshotParser{number: 1, row: func(_, _ []byte) {}, endFrame: func() error { return nil }, files: filesUpToM{}}
+		p := snapshotParser{number: 1, row: func(_, _ []byte) {}, endFrame: func() error { return nil }, files: anyFiles{}}
 		if err := errors.Join(p.parsePayload([]byte(rows)), p.parsePayload(nil)); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", rows, err, want)
 		}

@@ -87,5 +87,8 @@ func (f *File) DescribePlain(visit func(key, value []byte)) (info pebble.TableIn
 	if err = f.checkPlain(); err == nil {
 		err = f.rows(c, add)
 	}
+	if err == nil && info.Smallest.UserKey == nil {
+		err = errNotPlain
+	}
 	return info, err
 }

@@ -14,7 +14,7 @@ import (
 // bulkFile is the name of the file that a bulkBatch is writing. Pebble deletes files with such names when it opens.
 const bulkFile = "temporary.000000.dbtmp"
 
-// sampleRows is the number of rows after which a bulkBatch stops collecting the heads of a file with small values.
+// sampleRows is the number of rows after which a headsCollector stops collecting the heads of a file with small values.
 const sampleRows = 1024
 
 // bulkBatch writes the rows from SplitKey on to sorted files, which Pebble ingests into its lowest level. So they pass
@@ -25,13 +25,40 @@ type bulkBatch struct {
 	failed  error
 	copies  copies
 
-	// The current file. While it is open, its writer's goroutine owns the other fields.
-	file       *rowfile.Writer // nil: none
+	file *rowfile.Writer // the current file; nil: none
+	seen headsCollector  // of that file; while it is open, its writer's goroutine owns this
+}
+
+// headsCollector collects the heads of a file from its rows.
+type headsCollector struct {
+	table      *disk
 	firstKey   []byte
 	heads      []byte // encoded heads of all rows, unless noHeads is set; see appendHead
 	noHeads    bool
 	rows       int
 	valueBytes int
+}
+
+func (h *headsCollector) add(key, value []byte) {
+	if h.rows == 0 {
+		h.firstKey = bytes.Clone(key)
+	}
+	h.rows++
+	h.valueBytes += len(value)
+	head := h.table.opts.Head
+	smallValues := h.rows >= sampleRows && h.valueBytes < h.rows*headsValueBytes/2
+	h.noHeads = h.noHeads || head == nil || smallValues
+	if !h.noHeads {
+		h.heads = appendHead(h.heads, key, value, false, head)
+	}
+}
+
+func (h *headsCollector) worthSaving() bool {
+	return !h.noHeads && h.table.worthHeads(h.valueBytes/h.rows)
+}
+
+func (h *headsCollector) save(path string, info pebble.TableInfo) error {
+	return h.table.sealHeads(path, append(appendHeadsHead(nil, info), h.heads...))
 }
 
 func (t *disk) BulkBatch() Batch {
@@ -55,28 +82,14 @@ func (b *bulkBatch) Reserve(keyBytes, valueBytes int) (key, value []byte) {
 		b.endFile()
 	}
 	if b.file == nil && b.failed == nil {
+		b.seen = headsCollector{table: b.table, heads: b.seen.heads[:0]}
 		format := b.options.MakeWriterOptions(0, pebbleFormat.MaxTableFormat())
-		b.file, b.failed = rowfile.Create(b.table.opts.FS, b.table.path(bulkFile), format, b.written)
+		b.file, b.failed = rowfile.Create(b.table.opts.FS, b.table.path(bulkFile), format, b.seen.add)
 	}
 	if b.failed != nil {
 		return make([]byte, keyBytes), make([]byte, valueBytes)
 	}
 	return b.file.Reserve(keyBytes, valueBytes)
-}
-
-// written records a row of the current file.
-func (b *bulkBatch) written(key, value []byte) {
-	if b.rows == 0 {
-		b.firstKey = bytes.Clone(key)
-	}
-	b.rows++
-	b.valueBytes += len(value)
-	head := b.table.opts.Head
-	smallValues := b.rows >= sampleRows && b.valueBytes < b.rows*headsValueBytes/2
-	b.noHeads = b.noHeads || head == nil || smallValues
-	if !b.noHeads {
-		b.heads = appendHead(b.heads, key, value, false, head)
-	}
 }
 
 // endFile adds the current file to the table, or sets failed.
@@ -91,14 +104,6 @@ func (b *bulkBatch) endFile() {
 		b.failed = err
 		b.removeFile()
 	}
-	b.resetHeads()
-}
-
-// hasHeads reports whether the heads of the current file should be saved.
-func (b *bulkBatch) hasHeads() bool { return !b.noHeads && b.table.worthHeads(b.valueBytes/b.rows) }
-
-func (b *bulkBatch) resetHeads() {
-	b.heads, b.noHeads, b.rows, b.valueBytes = b.heads[:0], false, 0, 0
 }
 
 func (b *bulkBatch) ingest() error {
@@ -110,17 +115,17 @@ func (b *bulkBatch) ingest() error {
 	if err := rowfile.Ingest(t.db, t.path(bulkFile)); err != nil {
 		return err
 	}
-	if !b.hasHeads() {
+	if !b.seen.worthSaving() {
 		return nil
 	}
 	// The heads are at hand, whereas ScanHeads would have to read the file again. No other file has these keys,
 	// and Pebble rewrites only files that overlap.
-	tables, err := t.tables(pebble.WithKeyRangeFilter(b.firstKey, append(slices.Clip(b.firstKey), 0)))
+	tables, err := t.tables(pebble.WithKeyRangeFilter(b.seen.firstKey, append(slices.Clip(b.seen.firstKey), 0)))
 	if err != nil || len(tables) != 1 {
 		return err
 	}
 	info := tables[0].TableInfo
-	return t.sealHeads(t.headsPath(info), append(appendHeadsHead(nil, info), b.heads...))
+	return b.seen.save(t.headsPath(info), info)
 }
 
 // removeFile removes a file that Pebble has not ingested.
@@ -149,6 +154,7 @@ func (b *bulkBatch) Close() {
 		b.file = nil
 		b.removeFile()
 	}
+	_ = b.copies.wait() // the files are not needed
 	if b.copies.current != nil {
 		_ = b.copies.current.Close() // it is discarded with the table
 	}

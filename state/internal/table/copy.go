@@ -1,7 +1,6 @@
 package table
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvorum/kvorum/internal/base/writebehind"
 	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
@@ -38,19 +38,30 @@ type FileBatch interface {
 	// WriteFile appends to the current file, or begins one.
 	WriteFile(piece []byte) error
 
-	// EndFile verifies and syncs the current file, whose keys must be above a given one. It returns the last key.
-	EndFile(above []byte) (last []byte, err error)
+	// EndFile ends the current file, which is verified and synced in the background. A later call returns any error of that.
+	EndFile() error
 
-	// AdoptFiles makes the rows of all files visible and durable. It may commit the batch. Nothing else may use the table
-	// meanwhile, and no snapshot or other batch may be open.
+	// AdoptFiles makes the rows of all files visible and durable. It fails if a file overlaps other rows, and may commit the
+	// batch. Nothing else may use the table meanwhile, and no snapshot or other batch may be open.
 	AdoptFiles() error
 }
 
 // copies holds the files that a bulkBatch has received and not adopted.
 type copies struct {
-	current  vfs.File // nil: none
-	bytes    uint64   // size of current
-	finished []pebble.TableInfo
+	current  vfs.File            // nil: none
+	bytes    uint64              // size of current
+	finished []*pebble.TableInfo // each is filled in by a worker
+
+	// The workers take the files in turn, so that reception, verification and syncs overlap.
+	workers [4]writebehind.Worker
+}
+
+// wait waits until the finished files are verified and synced.
+func (c *copies) wait() (err error) {
+	for i := range c.workers {
+		err = errors.Join(err, c.workers[i].Wait())
+	}
+	return err
 }
 
 // copyPath returns the temporary path of the file with an index in copies.finished, without a suffix.
@@ -74,37 +85,38 @@ func (b *bulkBatch) WriteFile(piece []byte) (err error) {
 	return nil
 }
 
-func (b *bulkBatch) EndFile(above []byte) ([]byte, error) {
-	c := &b.copies
-	info, err := b.examineCopy(above) // first, because the disk writes the file meanwhile
-	err = errors.Join(err, c.current.Sync(), c.current.Close())
-	c.current, c.bytes = nil, 0
-	if err != nil {
-		return nil, fmt.Errorf("table: copy file: %w", err)
+func (b *bulkBatch) EndFile() error {
+	c, t := &b.copies, b.table
+	worker := &c.workers[len(c.finished)%len(c.workers)]
+	if err := worker.Wait(); err != nil {
+		return err
 	}
+	file, size, path := c.current, c.bytes, t.copyPath(len(c.finished))
+	c.current, c.bytes = nil, 0
+	info := new(pebble.TableInfo)
 	c.finished = append(c.finished, info)
-	return bytes.Clone(info.Largest.UserKey), nil
+	worker.Start(func() (err error) {
+		*info, err = t.examineCopy(path, size) // first, because the disk writes the file meanwhile
+		if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
+			return fmt.Errorf("table: copy file: %w", err)
+		}
+		return nil
+	})
+	return nil
 }
 
-// examineCopy reads all rows of the current copy, saves their heads, and returns the file's entry for the manifest.
-func (b *bulkBatch) examineCopy(above []byte) (info pebble.TableInfo, err error) {
-	t := b.table
-	path := t.copyPath(len(b.copies.finished))
+// examineCopy reads all rows of a copied file, saves their heads, and returns the file's entry for the manifest.
+func (t *disk) examineCopy(path string, size uint64) (info pebble.TableInfo, err error) {
 	f, err := rowfile.OpenScan(t.opts.FS, path)
 	if err != nil {
 		return info, err
 	}
 	defer f.Close()
-	defer b.resetHeads()
-	if info, err = f.DescribePlain(b.written); err != nil {
-		return info, err
-	}
-	if first := info.Smallest.UserKey; bytes.Compare(first, above) <= 0 || bytes.Compare(first, t.opts.SplitKey) < 0 {
-		return info, fmt.Errorf("its first key %x is out of order", first)
-	}
-	info.Size = b.copies.bytes
-	if b.hasHeads() {
-		err = t.sealHeads(path+headsSuffix, append(appendHeadsHead(nil, info), b.heads...))
+	seen := headsCollector{table: t}
+	info, err = f.DescribePlain(seen.add)
+	info.Size = size
+	if err == nil && seen.worthSaving() {
+		err = seen.save(path+headsSuffix, info)
 	}
 	return info, err
 }
@@ -113,7 +125,7 @@ func (b *bulkBatch) AdoptFiles() error {
 	if len(b.copies.finished) == 0 {
 		return nil
 	}
-	if err := b.Commit(); err != nil {
+	if err := errors.Join(b.Commit(), b.copies.wait()); err != nil {
 		return err
 	}
 	t := b.table
@@ -145,7 +157,7 @@ func (b *bulkBatch) AdoptFiles() error {
 }
 
 // addCopies gives copied files their final names, and lists them in the manifest. Pebble is closed.
-func (t *disk) addCopies(files []pebble.TableInfo) error {
+func (t *disk) addCopies(files []*pebble.TableInfo) error {
 	m, err := readManifest(t.opts.FS, t.path(""))
 	if err != nil {
 		return err

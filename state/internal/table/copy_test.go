@@ -27,15 +27,13 @@ func noError(t *testing.T, errs ...error) {
 func copyInto(w Table, s *diskSnapshot) (files int, failed error) {
 	b := w.BulkBatch().(*bulkBatch)
 	defer b.Close()
-	var last []byte
 	err := s.ScanFiles(nil, []byte{0xff}, func(key, value []byte) bool {
 		b.Set(key, value)
-		last = append(last[:0], key...)
 		return true
 	}, func(content []byte) bool {
 		files++
 		if failed = b.WriteFile(content); failed == nil {
-			last, failed = b.EndFile(last)
+			failed = b.EndFile()
 		}
 		return failed == nil
 	})
@@ -140,14 +138,17 @@ func TestCopy_RejectsDamageAtBothEnds(t *testing.T) {
 	damaged := bytes.Clone(intact)
 	damaged[len(damaged)/2]++
 
-	for name, c := range map[string]struct{ content, above []byte }{
-		"damaged":      {damaged, nil},
-		"truncated":    {intact[:len(intact)-1], nil},
-		"out of order": {intact, file.first},
+	for name, c := range map[string]struct{ content, row []byte }{
+		"damaged":                 {damaged, []byte{Meta}},
+		"truncated":               {intact[:len(intact)-1], []byte{Meta}},
+		"overlapped at its start": {intact, file.first},
+		"overlapped within":       {intact, append(bytes.Clone(file.first), 0)},
+		"overlapped at its end":   {intact, file.last},
 	} {
 		b := tableWithFiles(t, Options{FS: vfs.NewMem()}, 0).BulkBatch().(*bulkBatch)
-		noError(t, b.WriteFile(bytes.Clone(c.content)))
-		if _, err := b.EndFile(c.above); err == nil {
+		b.Set(c.row, nil)
+		noError(t, b.WriteFile(bytes.Clone(c.content)), b.EndFile())
+		if b.AdoptFiles() == nil {
 			t.Errorf("a file that is %s was accepted", name)
 		}
 		b.Close()

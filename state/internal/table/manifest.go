@@ -116,7 +116,7 @@ func readManifest(fs FS, dir string) (m manifest, err error) {
 }
 
 // addFiles adds a record that puts files into the lowest level. They get consecutive numbers, of which it returns the first.
-func (m *manifest) addFiles(files []pebble.TableInfo) (firstNumber uint64) {
+func (m *manifest) addFiles(files []*pebble.TableInfo) (firstNumber uint64) {
 	var lastSequence uint64
 	for _, content := range m.records {
 		r := parseRecord(content)
