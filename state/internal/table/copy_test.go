@@ -111,7 +111,8 @@ func TestCopy_SavesHeads(t *testing.T) {
 	b := source.BulkBatch()
 	defer b.Close()
 	for n := range uint64(30) {
-		if b.Set(rowKey(n), bulkValue(n, 32<<10)); n%10 == 9 {
+		b.Set(rowKey(n), bulkValue(n, 32<<10))
+		if n%10 == 9 {
 			noError(t, b.Commit())
 		}
 	}
