@@ -1,11 +1,16 @@
 package failover
 
-import "time"
+import (
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+)
 
 // A failed endpoint gets its first spare connection after spareDelay, which outlasts most elections. The pause doubles
 // after each one that fails, so that clients do not flood a cluster without a quorum with handshakes.
 const (
 	spareDelay    = time.Second
+	sparePauseMin = spareDelay / 4
 	sparePauseMax = 4 * time.Second
 
 	outageSparePause = 20 * time.Second // for the whole pool; see timing.waitsAtAll
@@ -14,7 +19,7 @@ const (
 // spareRecord schedules the spare connections of an endpoint.
 type spareRecord struct {
 	due    time.Time // zero while the endpoint passes its probes
-	pause  time.Duration
+	pauses pause.Backoff
 	trying bool // a goroutine runs Pool.trySpare
 }
 
@@ -30,7 +35,8 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		return // the cluster is more likely to be at fault than the connections to all its members
 	}
 	if s.due.IsZero() {
-		s.due, s.pause = failed.began.Add(t.firstSpare), spareDelay/4
+		s.due = failed.began.Add(t.firstSpare)
+		s.pauses = pause.Backoff{Min: sparePauseMin, Max: sparePauseMax}
 	}
 	if s.trying || !t.opensSpares || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
 		return
@@ -41,8 +47,9 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		}
 	}
 	s.trying, p.mu.spared = true, time.Now()
-	delayMax := 8 * (s.pause - spareDelay/4) // the first one is not delayed, since a lease may depend on it
-	current, limit := e.link, e.probeLimit()+min(s.pause, spareDelay)
+	rest := s.pauses.Next()
+	delayMax := 8 * (rest - sparePauseMin) // the first one is not delayed, since a lease may depend on it
+	current, limit := e.link, e.probeLimit()+min(rest, spareDelay)
 	p.running.Go(func() {
 		p.budget.Wait(p.ctx, delayMax)
 		began := time.Now()
@@ -54,9 +61,8 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		s.trying = false
 		wasSilent := time.Since(began) >= limit // that wait replaces the pause, since a balancer may soon choose another member
 		if !s.due.IsZero() && !wasSilent {
-			s.due = time.Now().Add(s.pause)
+			s.due = time.Now().Add(rest)
 		}
-		s.pause = min(2*s.pause, sparePauseMax)
 	})
 }
 

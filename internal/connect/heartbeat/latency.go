@@ -82,8 +82,11 @@ func (b *Budget) Defer(ctx context.Context) {
 	}
 	limited, cancel := context.WithTimeout(ctx, deferMax-rand.N(deferMax/2))
 	defer cancel()
-	for began := time.Now(); pause.For(limited, rand.N(spread)) && !b.isNextPrompt(limited, time.Since(began)/toleranceDivisor); {
-		spread = min(2*spread, spreadMax)
+	spreads := pause.Backoff{Min: spread, Max: spreadMax}
+	for began := time.Now(); pause.For(limited, rand.N(spreads.Next())); {
+		if b.isNextPrompt(limited, time.Since(began)/toleranceDivisor) {
+			break
+		}
 	}
 	if ctx.Err() == nil {
 		b.mu.Lock()
