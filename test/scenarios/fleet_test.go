@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -125,6 +126,7 @@ func (c *cluster) setPool(value string) {
 const expiredLeases = "etcd_debugging_server_lease_expired_total"
 
 func TestLargeFleet_AnIdleMachineSendsOneHeartbeat(t *testing.T) {
+	testenv.Full(t)
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		c.crowd()
 		c.setPool("1")
@@ -159,6 +161,7 @@ func TestLargeFleet_AnIdleMachineSendsOneHeartbeat(t *testing.T) {
 }
 
 func TestLargeFleet_OutlastsTheFailureOfAnyMember(t *testing.T) {
+	testenv.Full(t)
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		c.crowd()
 		c.setPool("first")
