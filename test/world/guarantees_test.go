@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
@@ -25,7 +26,7 @@ const (
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkQuota
-	boundedGrowth                           // world.checkLeaks, world.monitorTraffic
+	boundedGrowth                           // world.checkClientLeaks, world.checkServerLeaks, world.monitorTraffic
 )
 
 const (
@@ -147,8 +148,9 @@ func (w *world) checkEnd() {
 // checkAtRest stops the load, and checks the remaining guarantees.
 func (w *world) checkAtRest() {
 	w.rest()
-	w.checkLeaks()
+	w.checkClientLeaks()
 	w.checkHistory()
+	w.checkServerLeaks()
 	w.broken(jobsOnce, w.jobs.checkOnce())
 }
 
@@ -212,7 +214,8 @@ func (w *world) checkResolved(want map[string]bool) error {
 		if err != nil {
 			return err
 		}
-		instances, err := p.client.Resolve(ctx, serviceName)
+		var instances []client.Instance
+		p.own(func() { instances, err = p.client.Resolve(ctx, serviceName) })
 		var got []string
 		for _, in := range instances {
 			if len(got) > 0 && in.ID <= got[len(got)-1] || !slices.Contains(programNames, in.ID) {

@@ -1,7 +1,6 @@
 package world
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
@@ -53,9 +51,9 @@ func (w *world) measureBaseline() {
 	w.baseline = first
 }
 
-// checkLeaks compares the usage with that before the first step, once the load has stopped. It then stops the clients, and
-// compares the servers with their state before the clients started.
-func (w *world) checkLeaks() {
+// checkClientLeaks compares the usage of the clients with that before the first step, once the load has stopped. It then
+// stops them.
+func (w *world) checkClientLeaks() {
 	for _, m := range w.machines {
 		if m.lost.Load() && !m.isMember() {
 			defer m.CutOff()() // the kernel of a frozen machine would keep its connections alive
@@ -65,30 +63,19 @@ func (w *world) checkLeaks() {
 	var traffic sync.WaitGroup
 	traffic.Go(w.checkIdleTraffic)
 	w.awaitUsage(w.baseline, w.measureClients)
+	w.checkOrphans()
 	traffic.Wait()
 	for name := range w.services() {
 		w.machines[name].stop((*process).terminate)
 	}
-	time.Sleep(time.Second)
-	w.awaitUsage(w.serverBaseline, w.measureServers)
-}
-
-// allowances has the resources that may exceed their baseline, and by how much. Servers start some of their parts, and
-// the connections and watchers of those, at the first request that needs them.
-var allowances = usage{
-	"watchers of running clients": 30, "watchers": 30, "counted connections": 30,
-	"connections of the members": 9, "goroutines of the members": 200, "connections of proxy": 9, "goroutines of proxy": 80,
 }
 
 // allowance returns 0 for a resource that is compared exactly.
 func (w *world) allowance(resource string) int {
-	if n, ok := allowances[resource]; ok {
-		return n
-	}
 	switch kind, _, _ := strings.Cut(resource, " of "); {
 	case kind == "health monitors": // one for each endpoint with a pending call
 		return len(memberNames)
-	case kind == "connections" && !w.Strict:
+	case (kind == "connections" || kind == "counted connections") && !w.Strict:
 		return 2
 	case kind == "goroutines" && !w.Strict && !strings.Contains(resource, detailMark):
 		return 12
@@ -124,49 +111,11 @@ const detailMark = " in "
 
 // measureClients returns what the running clients use, in their processes and at the servers.
 func (w *world) measureClients() (usage, error) {
-	u := usage{}
-	u.addProcesses(w, slices.Collect(maps.Keys(w.services())))
-	const watchers = "watchers of running clients"
-	return u, cmp.Or(u.addStored(w), u.addMetrics(w, map[string]string{memberWatchers: watchers, proxyWatchers: watchers}))
-}
-
-// measureServers returns what the members and the proxy use.
-func (w *world) measureServers() (usage, error) {
-	u := usage{}
-	u.addProcesses(w, append([]string{proxyName}, memberNames...))
-	return u, u.addMetrics(w, map[string]string{
-		memberWatchers: "watchers", proxyWatchers: "watchers", "kvorum_connections": "counted connections",
-	})
-}
-
-const memberWatchers, proxyWatchers = "etcd_debugging_mvcc_watcher_total", "kvorum_proxy_watchers"
-
-// addMetrics adds up some metrics of all servers. resources has the name of the resource for each.
-func (u usage) addMetrics(w *world, resources map[string]string) error {
-	for _, name := range append([]string{proxyName}, memberNames...) {
-		if m := w.machines[name]; !m.lost.Load() {
-			text, err := m.metrics(requestTimeout)
-			if err != nil {
-				return err
-			}
-			for line := range strings.SplitSeq(text, "\n") {
-				if metric, value, _ := strings.Cut(line, " "); resources[metric] != "" {
-					u[resources[metric]] += int(atoi(value))
-				}
-			}
-		}
+	u, stacks := usage{}, readStacks()
+	for name := range w.services() {
+		u.addProcess(w.machines[name], stacks)
 	}
-	return nil
-}
-
-// metrics returns the metrics of a server.
-func (m *machine) metrics(timeout time.Duration) (string, error) {
-	observer := m.w.machines[observerName].start()
-	defer observer.kill()
-	ctx, cancel := context.WithTimeout(observer.ctx, timeout)
-	defer cancel()
-	response, err := observer.newHTTPClient(m, "").call(ctx, "GET /metrics", "", "Accept-Encoding", "identity")
-	return response.body, err
+	return u, u.addStored(w)
 }
 
 // addStored counts leases, and the keys of recipes.
@@ -248,7 +197,9 @@ func readStacks() (stacks []stack) {
 			current = &stacks[len(stacks)-1]
 		} else if fields := strings.Fields(line); current != nil && len(fields) > 2 {
 			function, _, _ := strings.Cut(fields[2], "+0x")
-			current.functions = append(current.functions, strings.TrimPrefix(function, "github.com/kvorum/kvorum/"))
+			if !strings.Contains(function, "Group).Go.func") { // it would hide the function that the group has started
+				current.functions = append(current.functions, strings.TrimPrefix(function, "github.com/kvorum/kvorum/"))
+			}
 		}
 	}
 	if len(stacks) == 0 {
@@ -257,26 +208,23 @@ func readStacks() (stacks []stack) {
 	return slices.DeleteFunc(stacks, func(s stack) bool { return len(s.functions) == 0 })
 }
 
-// addProcesses counts the goroutines and connections of some machines. It omits the pools that are kept after any burst of
+// stacksIn returns the stacks of the machine's supervised process, unless that is excused.
+func (m *machine) stacksIn(all []stack) []stack {
+	p := m.live()
+	return slices.DeleteFunc(slices.Clone(all), func(s stack) bool { return p == nil || m.isExcused() || s.label != p.label })
+}
+
+// addProcess counts the goroutines and connections of a machine. It omits the pools that are kept after any burst of
 // requests, and have their own bounds: a server's idle workers, and the connections of net/http's clients.
-func (u usage) addProcesses(w *world, names []string) {
-	owners := map[string]string{} // by label
-	for _, name := range names {
-		m := w.machines[name]
-		if p := m.live(); p != nil && !m.isExcused() {
-			if m.isMember() {
-				name = "the members" // together, because the leadership moves
-			}
-			owners[p.label] = name
-			dialed, abandoned := p.sockets.Connections()
-			u["connections of "+name] += dialed
-			u["abandoned connections of "+name] += abandoned
-		}
+func (u usage) addProcess(m *machine, stacks []stack) {
+	owner := m.name
+	if p := m.live(); p != nil && !m.isExcused() {
+		u["connections of "+owner], u["abandoned connections of "+owner] = p.sockets.Connections()
 	}
-	for _, s := range readStacks() {
-		count, owner := s.count, owners[s.label]
+	for _, s := range m.stacksIn(stacks) {
+		count := s.count
 		switch inner, outer := s.functions[0], s.functions[len(s.functions)-1]; {
-		case owner == "", inner == "rpc.(*workers).work", outer == "net/http.(*persistConn).writeLoop":
+		case inner == "rpc.(*workers).work", outer == "net/http.(*persistConn).writeLoop":
 		case outer == "net/http.(*persistConn).readLoop" && inner != outer: // otherwise it waits for a body to be closed
 			u["connections of "+owner] -= count
 		case slices.Contains(s.functions, "internal/connect/failover.(*Pool).monitor"):
@@ -337,8 +285,7 @@ func (w *world) monitorTraffic(ctx context.Context) {
 	isDown := func(m *machine) bool { return m.isMute() || m.down.Load() > 0 }
 	for ctx.Err() == nil {
 		w.countTraffic(ctx, "failing", failingPacketsMax, func(m *machine) bool {
-			hasLoad := m.name == proxyName || slices.Contains(w.programNames(), m.name) ||
-				w.Limits[knob.ReleaseStep.Name]+w.Limits[knob.ViewPage.Name] > 0 // a follower then needs requests for each key
+			hasLoad := m.name == proxyName || slices.Contains(w.programNames(), m.name)
 			// In other outages, such as that of a quota, many requests of the load succeed.
 			return m.down.Load() == 0 && (m.isMute() || w.countMembers(isDown) > 1 || !hasLoad && w.isOut())
 		})

@@ -120,8 +120,13 @@ func (p *process) run(main func(*process) error) (err error) {
 	defer close(p.exited)
 	defer p.processes.Delete(p)
 	defer p.kill()
-	pprof.Do(context.Background(), pprof.Labels(processLabel, p.label), func(context.Context) { err = main(p) })
+	p.own(func() { err = main(p) })
 	return err
+}
+
+// own calls a function, and attributes the goroutines that it starts to the process.
+func (p *process) own(f func()) {
+	pprof.Do(context.Background(), pprof.Labels(processLabel, p.label), func(context.Context) { f() })
 }
 
 // kill is SIGKILL. The goroutines of the process still have to return, but nobody hears from them again.

@@ -75,7 +75,7 @@ func (w *world) findMember(leads bool) *machine {
 		if m.isExcused() {
 			continue
 		}
-		if text, err := m.metrics(time.Second); err == nil && strings.Contains(text, "\netcd_server_is_leader 1\n") == leads {
+		if metrics, err := m.metrics(time.Second); err == nil && (metrics[isLeader] == 1) == leads {
 			return m
 		}
 	}

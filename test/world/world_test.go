@@ -45,11 +45,15 @@ type world struct {
 	end      context.CancelFunc
 	quiet    chan struct{} // capacity 1; held during synctest.Wait, which allows only one caller
 
-	running        sync.WaitGroup // all goroutines of the world
-	burst          sync.WaitGroup // the steps of the current burst, and what they have started
-	observer       *client.Client // logged in as root; set before the first step
-	baseline       usage          // of the clients; set before the first step
-	serverBaseline usage          // set before the clients start
+	running sync.WaitGroup // all goroutines of the world
+	burst   sync.WaitGroup // the steps of the current burst, and what they have started
+
+	// Set before the first step.
+	observer        *client.Client // logged in as root
+	observerProcess *process
+	baseline        usage // of the clients
+	memberBaseline  usage
+	proxyBaseline   usage
 
 	disturbances
 
@@ -139,15 +143,17 @@ func (w *world) deploy() {
 	for _, name := range memberNames {
 		w.machines[name].supervise(w.runMember)
 	}
+	w.await(progress, recoveryTime, w.checkMembers)
+	w.provision()
+	w.memberBaseline = w.sample(w.measureMembers)
 	w.machines[proxyName].supervise(w.runProxy)
 	if w.hasBalancer() {
 		w.machines[balancerName].supervise(w.runBalancer)
 	}
-	w.await(progress, recoveryTime, w.checkMembers)
-	w.provision()
-	w.observer = w.machines[observerName].start().connect(rootUser)
-	w.startHistory() // which opens the connections of the observer
-	w.serverBaseline = w.sample(w.measureServers)
+	w.observerProcess = w.machines[observerName].start()
+	w.observer = w.observerProcess.connect(rootUser)
+	w.startHistory()
+	w.proxyBaseline = w.sample(w.measureProxy)
 	w.running.Go(w.maintainFolder)
 	w.running.Go(w.runVisitors)
 	for _, name := range w.programNames() {
