@@ -28,6 +28,7 @@ const (
 type program struct {
 	*process
 	client *client.Client
+	alerts chan time.Duration // receives the length of a step that is about to begin
 
 	succeeded sync.Map // the time.Time of the last success, by activity
 }
@@ -39,7 +40,7 @@ func (p *program) succeed(activity string) { p.succeeded.Store(activity, time.No
 
 // runProgram runs a program until a part of it fails.
 func (w *world) runProgram(process *process) error {
-	p := &program{process: process, client: process.connect(shopUser)}
+	p := &program{process: process, client: process.connect(shopUser), alerts: make(chan time.Duration)}
 	defer p.client.Close()
 	process.program.Store(p)
 
@@ -55,6 +56,7 @@ func (w *world) runProgram(process *process) error {
 			}
 		}
 	}
+	parts.Go(func() { p.meetFaults(ctx) })
 	parts.Wait()
 	cancel(nil)
 	return context.Cause(ctx)
@@ -121,17 +123,62 @@ func (p *program) watchAtRandom(ctx context.Context) error {
 	return nil
 }
 
-func (p *program) enqueue(ctx context.Context) error {
-	w := p.w
-	w.load(ctx, time.Second, func(*rand.Rand) {
-		body, era := w.newName("job"), w.era.Load()
-		id, err := p.client.Enqueue(ctx, queueName, []byte(body), &client.EnqueueOptions{Attempts: 1000})
-		w.jobs.enqueued(body, id, err == nil, w.outlasts(era))
-		if err == nil {
-			p.succeed("enqueue")
+// meetFaults starts calls just before each fault, which the random load would rarely do: an enqueue, whose response may then
+// be lost, and a watcher that has to resume before its first event.
+func (p *program) meetFaults(ctx context.Context) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case length := <-p.alerts:
+			if p.w.runs(jobsWorkload) {
+				calls.Go(func() { p.enqueueOne(ctx) })
+			}
+			if p.w.runs(keysWorkload) {
+				calls.Go(func() { p.watchFromNow(ctx, length+busyTime) })
+			}
 		}
-	})
+	}
+}
+
+func (p *program) watchFromNow(ctx context.Context, length time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, length)
+	defer cancel()
+	via, g := newClientProtocol(p.client), p.w.history.latest()
+	s := p.newSession(shopUser, via)
+	q := s.generator(g, p.w.newRandom()).Watch()
+	q.StartRevision = 0
+	s.watchWithTwins(ctx, via, g, q, 0)
+}
+
+// alertPrograms announces a step to meetFaults, and waits for one or a few round trips.
+func (w *world) alertPrograms(length time.Duration) {
+	for _, name := range w.programNames() {
+		if p, err := w.program(name); err == nil {
+			select {
+			case p.alerts <- min(length, 2*ttl):
+			default:
+			}
+		}
+	}
+	time.Sleep(time.Duration(4+w.newRandom().IntN(20)) * w.latency())
+}
+
+func (p *program) enqueue(ctx context.Context) error {
+	p.w.load(ctx, time.Second, func(*rand.Rand) { p.enqueueOne(ctx) })
 	return nil
+}
+
+func (p *program) enqueueOne(ctx context.Context) {
+	w := p.w
+	body, era := w.newName("job"), w.era.Load()
+	id, err := p.client.Enqueue(ctx, queueName, []byte(body), &client.EnqueueOptions{Attempts: 1000})
+	w.jobs.enqueued(body, id, err == nil, w.outlasts(era))
+	if err == nil {
+		p.succeed("enqueue")
+	}
 }
 
 // work handles jobs. The first attempt at every tenth job fails.

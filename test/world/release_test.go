@@ -21,7 +21,7 @@ const (
 	invalidRelease  = "invalid"  // the service rejects it
 	sickRelease     = "sick"     // the health check fails
 	flappingRelease = "flapping" // every second health check fails
-	hangingRelease  = "hanging"  // the health check does not return
+	hangingRelease  = "hanging"  // the health check does not return; see service.hangs
 	crashingRelease = "crashing" // the process dies after two seconds
 	fatalRelease    = "fatal"    // the service stops, and no reload starts it again
 )
@@ -30,10 +30,11 @@ func kindOf(version string) string { return strings.TrimRight(version, "01234567
 
 // A service is what a program or an agent configures.
 type service struct {
-	p       *process
-	loaded  atomic.Pointer[settings]
-	stopped atomic.Bool
-	checks  atomic.Int64 // of a flapping release, since it was loaded
+	p          *process
+	loaded     atomic.Pointer[settings]
+	stopped    atomic.Bool
+	checks     atomic.Int64 // of a flapping release, since it was loaded
+	firstLoads sync.Map     // the time.Time of the first load, by version
 
 	// Of a clone.
 	original string
@@ -86,6 +87,7 @@ func (s *service) load(next settings) error {
 		p.hasKeys.Store(true)
 	}
 	s.checks.Store(0)
+	s.firstLoads.LoadOrStore(next.version(), time.Now())
 	s.loaded.Store(&next)
 	return nil
 }
@@ -112,10 +114,18 @@ func (s *service) check(ctx context.Context) error {
 		return errors.New("the service does not work")
 	case kindOf(loaded.version()) == flappingRelease && s.checks.Add(1)%2 == 0:
 		return errors.New("the service is restarting")
-	case kindOf(loaded.version()) == hangingRelease:
+	case s.hangs(loaded.version()):
 		<-ctx.Done()
 	}
 	return ctx.Err()
+}
+
+// hangs reports whether the health check of a loaded version blocks. Two of three hanging releases work for two seconds, so
+// only the confirmation after the observation can reveal them.
+func (s *service) hangs(version string) bool {
+	number, isHanging := strings.CutPrefix(version, hangingRelease)
+	loaded, _ := s.firstLoads.Load(version)
+	return isHanging && (atoi(number)%3 == 0 || time.Since(loaded.(time.Time)) > 2*time.Second)
 }
 
 // releases records which machines have got which versions.

@@ -94,10 +94,27 @@ func (s session) watch(ctx context.Context, random *rand.Rand) {
 	}
 	g := s.w.history.latest()
 	q := s.generator(g, random).Watch()
+	s.watchWithTwins(ctx, via, g, q, pick(random, []int{0, 0, 2}))
+}
+
+// watchWithTwins runs a watcher. Each of its first responses starts a twin: the same request, from the
+// last revision of that response or one beside it. Servers merge equal watchers, and independent requests would rarely
+// meet at that boundary.
+func (s session) watchWithTwins(ctx context.Context, via watchProtocol, g *generation, q *pb.WatchCreateRequest, twins int) {
+	var running sync.WaitGroup
+	defer running.Wait()
 	watcher := g.Watch(s.client, q, via.adapt(q, g.Recorded()))
+	_, isCheap := via.(grpcProtocol)
 	receive := func(r *pb.WatchResponse) {
-		if g.isCurrent() {
-			watcher.Receive(r)
+		if !g.isCurrent() {
+			return
+		}
+		watcher.Receive(r)
+		if n := len(r.Events); n > 0 && twins > 0 && isCheap {
+			twins--
+			twin := proto.CloneOf(q)
+			twin.StartRevision = r.Events[n-1].Kv.ModRevision + pick(s.w.newRandom(), []int64{-1, 0, 0, 1})
+			running.Go(func() { s.watchWithTwins(ctx, via, g, twin, 0) })
 		}
 	}
 	s.endWatch(ctx, via.watch(ctx, q, receive), receive)
@@ -131,7 +148,8 @@ func (s session) visit(ctx context.Context, watchers int, work func()) {
 	time.Sleep(200 * time.Millisecond)
 }
 
-// runVisitors runs short processes of both teams, which use each protocol at each server.
+// runVisitors runs short processes of both teams, which use each protocol at each server. They come in pairs,
+// and prefer the target of the latest step, since a stale read needs a server that lags and a writer at another one.
 func (w *world) runVisitors() {
 	if w.has(withFleet) || !w.runs(keysWorkload) {
 		return
@@ -142,24 +160,31 @@ func (w *world) runVisitors() {
 	}
 	var visits sync.WaitGroup
 	defer visits.Wait()
-	w.load(w.ctx, time.Second, func(*rand.Rand) {
+	start := func(server *machine) {
 		random := w.newRandom()
-		user, server := pick(random, users), w.machines[pick(random, servers)]
 		visits.Go(func() {
 			_ = w.machines[scriptName].start().run(func(p *process) error {
 				ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 				defer cancel()
-				return p.visit(ctx, random, user, server)
+				return p.visit(ctx, random, pick(random, users), server)
 			})
 		})
+	}
+	w.load(w.ctx, 2*time.Second, func(random *rand.Rand) {
+		start(w.machines[pick(random, servers)])
+		if target := w.previous.Load(); target != nil && slices.Contains(servers, target.name) && random.IntN(2) == 0 {
+			start(target)
+		} else {
+			start(w.machines[pick(random, servers)])
+		}
 	})
 }
 
 // visit is the main function of a visitor. Concurrent calls of gRPC are cheap, because they share packets and rounds
-// of Raft. It sends fewer over HTTP, since each needs a connection.
+// of Raft. It sends fewer over HTTP, since each needs a connection. Most visits are short, which leaves CPU time for more faults.
 func (p *process) visit(ctx context.Context, random *rand.Rand, user string, server *machine) error {
 	var via protocol
-	senders, rounds := 4, 6
+	senders, rounds, grpcRounds := 4, 6, pick(random, []int{8, 8, 8, 50})
 	switch web := p.newHTTPClient(server, user); random.IntN(8) {
 	case 0:
 		via = apiProtocol{web}
@@ -173,11 +198,11 @@ func (p *process) visit(ctx context.Context, random *rand.Rand, user string, ser
 			return err
 		}
 		defer c.Close()
-		via, senders, rounds = newGRPCProtocol("etcd", c, c.Watcher), 16, 50
+		via, senders, rounds = newGRPCProtocol("etcd", c, c.Watcher), 16, grpcRounds
 	default:
 		c := p.connect(user)
 		defer c.Close()
-		via, senders, rounds = newClientProtocol(c), 16, 50
+		via, senders, rounds = newClientProtocol(c), 16, grpcRounds
 	}
 	s := p.newSession(user, via)
 	s.visit(ctx, 2, func() { s.send(ctx, senders, rounds) })

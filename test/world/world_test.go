@@ -88,16 +88,21 @@ type world struct {
 	releases releases
 }
 
-func newWorld(s schedule, dir string) *world {
-	latency := 500 * time.Microsecond
+// latency returns the least time that a packet takes. Most take up to twice as long.
+func (s schedule) latency() time.Duration {
 	if s.has(withDistance) {
-		latency = 20 * time.Millisecond
+		return 20 * time.Millisecond
 	}
+	return 500 * time.Microsecond
+}
+
+func newWorld(s schedule, dir string) *world {
 	w := &world{
-		schedule: s, dir: dir, began: time.Now(), network: memnet.New(s.Seed, latency), machines: map[string]*machine{},
+		schedule: s, dir: dir, began: time.Now(), network: memnet.New(s.Seed, s.latency()), machines: map[string]*machine{},
 		quiet: make(chan struct{}, 1),
 	}
 	w.ctx, w.end = context.WithCancel(context.Background())
+	w.network.SetOutliers(10 * time.Millisecond)
 	w.addMachines(memberNames...)
 	w.addMachines(fleetNames...)
 	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
@@ -205,6 +210,9 @@ func (w *world) execute(s step, isAlone bool) {
 		return
 	}
 	s.Target = target
+	if a.harm != harmless {
+		w.alertPrograms(length)
+	}
 	w.logf("now:   %v", s)
 	defer w.logf("end:   %v", s)
 	w.beBusy()

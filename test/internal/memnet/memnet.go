@@ -26,6 +26,7 @@ type Network struct {
 	mu        sync.Mutex // protects all mutable fields in this package
 	changed   sync.Cond  // wakes Dial and Accept
 	random    *rand.Rand
+	outlier   time.Duration
 	hosts     map[netip.Addr]*Host
 	listeners map[netip.AddrPort]*listener
 	conns     map[*conn]bool // the open ends
@@ -41,6 +42,12 @@ func New(seed uint64, latency time.Duration) *Network {
 	n.changed.L = &n.mu
 	return n
 }
+
+// outlierOdds is the number of writes for each that SetOutliers delays.
+const outlierOdds = 16
+
+// SetOutliers delays some writes by up to d more. Otherwise an exchange of several messages never overtakes a single one.
+func (n *Network) SetOutliers(d time.Duration) { n.update(func() { n.outlier = d }) }
 
 // update makes a change, and wakes all calls that it may concern.
 func (n *Network) update(change func()) {
