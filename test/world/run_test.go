@@ -217,20 +217,34 @@ func TestChild(t *testing.T) {
 
 // detectStandstill ends the process if virtual time has not advanced for a real minute, and prints the goroutines that
 // prevent it. Usually one of them waits for a sync.Mutex whose holder waits for the network: use package longlock there.
+//
+// While any of them can run, the host may just be overloaded, so the limit is ten minutes.
 func detectStandstill(seconds *atomic.Int64) {
-	for last, still := int64(-1), 0; still < 60; still++ { // one long sleep would also count the time of a suspension
+	for last, still := int64(-1), 0; ; still++ { // one long sleep would also count the time of a suspension
 		time.Sleep(time.Second)
 		if now := seconds.Load(); now != last {
 			last, still = now, 0
 		}
+		if still == 0 || still%60 != 0 {
+			continue
+		}
+		if report := describeStandstill(); still >= 600 || !activeGoroutine.MatchString(report) {
+			fmt.Print(report)
+			os.Exit(1)
+		}
 	}
+}
+
+var activeGoroutine = regexp.MustCompile(`goroutine \d+ \[(runnable|running|syscall)`)
+
+func describeStandstill() (report string) {
 	stacks := make([]byte, 16<<20)
 	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
 		if state, _, _ := strings.Cut(stack, "\n"); strings.Contains(state, "bubble") && !strings.Contains(state, "durable") {
-			fmt.Printf("virtual time stands still because of %s\n", stack)
+			report += fmt.Sprintf("virtual time stands still because of %s\n", stack)
 		}
 	}
-	os.Exit(1)
+	return report
 }
 
 func TestFullTier_HasEveryAction(t *testing.T) {
