@@ -13,6 +13,7 @@ import (
 
 // The times after which Linux gives up a connection whose packets are dropped.
 const (
+	connectTimeout    = 127 * time.Second // it is being opened
 	keepaliveTimeout  = 150 * time.Second // it is idle, and has Go's default keepalives
 	retransmitTimeout = 15 * time.Minute  // it has unacknowledged bytes
 )

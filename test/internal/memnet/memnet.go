@@ -191,7 +191,7 @@ func (p *Process) Kill() {
 	})
 }
 
-// Dial connects to IP:PORT. It waits while no packets reach that address.
+// Dial connects to IP:PORT. It waits while no packets reach that address, for as long as Linux does.
 func (p *Process) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -206,6 +206,9 @@ func (p *Process) Dial(ctx context.Context, network, address string) (net.Conn, 
 
 func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error) {
 	from, n := p.host, p.host.n
+	timedOut := os.NewSyscallError("connect", syscall.ETIMEDOUT)
+	ctx, cancel := context.WithTimeoutCause(ctx, connectTimeout, timedOut)
+	defer cancel()
 	time.Sleep(2 * n.latency)
 	defer context.AfterFunc(ctx, func() {
 		n.mu.Lock()
@@ -235,6 +238,9 @@ func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error)
 			n.changed.Broadcast()
 			return near, nil
 		}
+	}
+	if context.Cause(ctx) == timedOut {
+		return nil, timedOut
 	}
 	return nil, ctx.Err()
 }

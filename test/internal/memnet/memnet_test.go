@@ -81,3 +81,13 @@ func TestDial_WaitsForARouteAndNeedsAListener(t *testing.T) {
 		}
 	})
 }
+
+func TestDial_TimesOutWithoutAResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, began := New(1, time.Millisecond).Host(netip.MustParseAddr("127.87.0.1")).Start(), time.Now()
+		_, err := p.Dial(t.Context(), "tcp", "127.87.0.2:80")
+		if !errors.Is(err, syscall.ETIMEDOUT) || time.Since(began) != connectTimeout {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
