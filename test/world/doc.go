@@ -54,9 +54,10 @@
 //
 // At the end, the load stops. Leases, the keys of recipes, and the goroutines and connections of each running client must
 // then return exactly to their numbers before the first step, and no process may keep a connection that its peer has
-// closed. The clients then stop too. Servers start some parts on demand, so their watchers and goroutines get a fixed
-// allowance. Schedules that are not Strict, such as those of CI, also leave clients a small margin. The network counts
-// the packets of each client, which are limited while it is idle and while it fails.
+// closed. Each watcher at a server needs a goroutine that waits for it. The clients then stop too, and the goroutines,
+// connections and watchers of each server must not exceed those that one in its role had before it had clients. Bounded pools,
+// such as idle workers, are left out. Schedules that are not Strict, such as those of CI, leave a small margin for goroutines
+// and connections. The network counts the packets of each client, which are limited while it is idle and while it fails.
 //
 // # What virtual time cannot show
 //
