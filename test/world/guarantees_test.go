@@ -200,6 +200,18 @@ func (w *world) checkDiscovery() error {
 	return w.checkResolved(want)
 }
 
+// checkDeregistration stops a program for good while no other instance changes. During the bursts, such changes would soon
+// refresh a list that has missed a removal.
+func (w *world) checkDeregistration() {
+	if hasPrograms(w.schedule) && w.runs(registryWorkload) {
+		m := w.machines[programNames[1]]
+		m.faults.Add(1)
+		w.await(freshDiscovery, recoveryTime, w.checkDiscovery)
+		injections["stop"](m)
+		w.await(freshDiscovery, recoveryTime, w.checkDiscovery)
+	}
+}
+
 // checkResolved returns an error unless the programs resolve the instances for which want has true, and none for which it
 // has false. It passes if no instance is sure to be healthy, since silent ones then get the traffic.
 func (w *world) checkResolved(want map[string]bool) error {

@@ -65,6 +65,7 @@ func (w *world) checkClientLeaks() {
 	w.awaitUsage(w.baseline, w.measureClients)
 	w.checkOrphans()
 	traffic.Wait()
+	w.checkDeregistration()
 	for name := range w.services() {
 		w.machines[name].stop((*process).terminate)
 	}
@@ -143,7 +144,7 @@ func (u usage) addStored(w *world) error {
 			u[fmt.Sprintf("leases%s%q with a TTL of %d", detailMark, lease.Keys, lease.GrantedTTL)]++
 		}
 	}
-	for _, prefix := range []string{queuesPrefix, "/kvorum/services/", "/kvorum/reports/", lockName} {
+	for _, prefix := range []string{queuesPrefix, "/kvorum/services/", "/kvorum/reports/", lockName, expiringPrefix} {
 		list, err := w.observer.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 		if err != nil {
 			return err

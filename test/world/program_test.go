@@ -124,7 +124,7 @@ func (p *program) watchAtRandom(ctx context.Context) error {
 }
 
 // meetFaults starts calls just before each fault, which the random load would rarely do: an enqueue, whose response may then
-// be lost, and a watcher that has to resume before its first event.
+// be lost, a watcher that has to resume before its first event, and a lease that ends together with those of the other programs.
 func (p *program) meetFaults(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
@@ -138,8 +138,20 @@ func (p *program) meetFaults(ctx context.Context) {
 			}
 			if p.w.runs(keysWorkload) {
 				calls.Go(func() { p.watchFromNow(ctx, length+busyTime) })
+				calls.Go(func() { p.putExpiring(ctx) })
 			}
 		}
+	}
+}
+
+// expiringPrefix has keys that only the end of their leases deletes. Generated keys are usually overwritten before that.
+const expiringPrefix = "/shop/expiring/"
+
+func (p *program) putExpiring(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if lease, err := p.client.Grant(ctx, 3); err == nil {
+		_, _ = p.client.Put(ctx, p.w.newName(expiringPrefix), "", clientv3.WithLease(lease.ID)) // checkClientLeaks counts what is left
 	}
 }
 
