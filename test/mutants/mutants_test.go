@@ -105,8 +105,59 @@ var mutants = []mutant{
 		},
 		foundBy: []suite{worldSimulation},
 	},
+	{
+		name: "no confirmation follows the observation",
+		like: "a release that hangs after its first health check reaches the next stage",
+		file: "internal/recipe/release/stager.go",
+		edits: []string{
+			`isCutShort := s.mustRepeat(s.progress)`,
+			`isCutShort := s.mustRepeat(s.progress); if !isCutShort { return nil }`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
 
 	// Clients.
+	{
+		name: "a deletion keeps the cached list of a service",
+		like: "an instance gets traffic until another one changes",
+		file: "internal/recipe/services/catalog.go",
+		edits: []string{
+			`s.list.Store(nil)
+	return name, true`,
+			`if e.Type == mvccpb.PUT { s.list.Store(nil) }; return name, true`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "a watcher forgets the revision of its creation",
+		like: "a watch that resumes before its first event skips changes",
+		file: "internal/connect/resume/watchers.go",
+		edits: []string{
+			`if w.next == 0 {`,
+			`if false {`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "the proxy does not cancel a watcher at its member",
+		like: "watchers pile up for as long as their stream has another one",
+		file: "proxy/internal/merge/memberstream.go",
+		edits: []string{
+			`s.stream.Send(resume.Cancel(c.id))`,
+			``,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "the v2 API ignores quorum",
+		like: "a member that lags serves a stale read",
+		file: "api/internal/v2/keys.go",
+		edits: []string{
+			`Reads.View(ctx, q.quorum)`,
+			`Reads.View(ctx, false)`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
 	{
 		name: "a connection that has lost its packets is kept",
 		like: "a client with one address is stale for a quarter of an hour",
