@@ -225,10 +225,11 @@ func (w *Watches) handleRefused(c *cursor, m *pb.WatchResponse) {
 			Header: m.Header, WatchId: x.id, Canceled: true,
 			CancelReason: m.CancelReason, CompactRevision: m.CompactRevision,
 		}
-		if !x.announced {
-			response.WatchId, response.Created = noID, true
+		if x.announced {
+			x.client.put(response)
+		} else {
+			x.reject(response)
 		}
-		x.client.put(response)
 	}
 	w.requestProgress(c.stream.group) // the remaining watchers may be synced
 }

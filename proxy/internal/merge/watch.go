@@ -207,6 +207,7 @@ type clientStream struct {
 	// Under Watches.mu.
 	watchers map[int64]*watcher
 	nextID   int64
+	creating []*watcher            // in the order of their requests, from the first that has no response; see reject
 	paused   map[*watcher]struct{} // continue when the client has read its queue
 
 	expectsOrder    bool // a member's response to its probe has told it that progress reports follow their events
@@ -244,6 +245,8 @@ type watcher struct {
 	floor     int64   // with fromNow: revision that the client may have seen already
 	announced bool    // its creation was sent to the client
 	cursor    *cursor // nil while paused
+
+	rejection *pb.WatchResponse // set if it was not created
 }
 
 // bytes estimates the memory of a watcher.
@@ -415,8 +418,10 @@ func (w *Watches) create(s *clientStream, r *pb.WatchCreateRequest) {
 	if w.ctx.Err() != nil {
 		return
 	}
+	s.creating = append(s.creating, x)
+	s.bytes.Add(x.bytes()) // the list keeps x even if it is rejected or canceled
 	if _, taken := s.watchers[x.id]; taken && x.id != 0 {
-		s.put(&pb.WatchResponse{Header: w.headerOf(s.group), WatchId: noID, Created: true, Canceled: true, CancelReason: duplicateID})
+		x.reject(&pb.WatchResponse{Header: w.headerOf(s.group), Canceled: true, CancelReason: duplicateID})
 		return
 	}
 	if x.id == 0 {
@@ -485,6 +490,27 @@ func (w *Watches) sendCreated(x *watcher) {
 	}
 	created := &pb.WatchResponse{Header: header, WatchId: x.id, Created: true}
 	x.client.out.put(response{WatchResponse: created, extension: w.offerTo(x.client)}, controlBytes)
+	x.client.sendRejections()
+}
+
+// reject responds to the creation of x once all earlier creations have their responses. A rejection has no watch ID, so
+// the client attributes it to its oldest pending request.
+func (x *watcher) reject(m *pb.WatchResponse) {
+	m.WatchId, m.Created = noID, true
+	x.rejection = m
+	x.client.sendRejections()
+}
+
+// sendRejections sends the rejections that no longer wait for an earlier creation.
+func (s *clientStream) sendRejections() {
+	for len(s.creating) > 0 && (s.creating[0].announced || s.creating[0].rejection != nil) {
+		x := s.creating[0]
+		s.creating[0], s.creating = nil, s.creating[1:]
+		s.bytes.Add(-x.bytes())
+		if x.rejection != nil {
+			s.put(x.rejection)
+		}
+	}
 }
 
 // sendEvents queues events for x, and reports whether the caller must signal its client. Their

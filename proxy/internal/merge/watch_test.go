@@ -274,6 +274,22 @@ func TestRefusals_ReachClients(t *testing.T) {
 	}
 }
 
+func TestRefusals_FollowEarlierConfirmations(t *testing.T) {
+	f := newFront(t, WatchOptions{})
+	c, from := f.open(), f.s.put("other")
+	c.watch(&pb.WatchCreateRequest{Key: []byte("main")})
+	for id := int64(1); id <= 20; id++ {
+		c.ask(&pb.WatchCreateRequest{Key: []byte{'k', byte(id)}, StartRevision: from, WatchId: id}) // needs a new stream
+		c.ask(&pb.WatchCreateRequest{Key: []byte("refused"), WatchId: 100})
+		c.ask(&pb.WatchCreateRequest{Key: []byte("duplicate"), WatchId: id})
+		for _, want := range []string{"", "refused", duplicateID} {
+			if m := c.next(); !m.Created || m.CancelReason != want {
+				t.Fatalf("received %v, want the reason %q", m, want)
+			}
+		}
+	}
+}
+
 func TestProgress_FollowsEvents(t *testing.T) {
 	f := newFront(t, WatchOptions{})
 	c := f.open()
