@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
@@ -25,7 +26,7 @@ const (
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkQuota
-	boundedGrowth                           // world.checkLeaks, world.monitorTraffic
+	boundedGrowth                           // world.checkClientLeaks, world.checkServerLeaks, world.monitorTraffic
 )
 
 const (
@@ -147,8 +148,9 @@ func (w *world) checkEnd() {
 // checkAtRest stops the load, and checks the remaining guarantees.
 func (w *world) checkAtRest() {
 	w.rest()
-	w.checkLeaks()
+	w.checkClientLeaks()
 	w.checkHistory()
+	w.checkServerLeaks()
 	w.broken(jobsOnce, w.jobs.checkOnce())
 }
 
@@ -198,6 +200,18 @@ func (w *world) checkDiscovery() error {
 	return w.checkResolved(want)
 }
 
+// checkDeregistration stops a program for good while no other instance changes. During the bursts, such changes would soon
+// refresh a list that has missed a removal.
+func (w *world) checkDeregistration() {
+	if hasPrograms(w.schedule) && w.runs(registryWorkload) {
+		m := w.machines[programNames[1]]
+		m.faults.Add(1)
+		w.await(freshDiscovery, recoveryTime, w.checkDiscovery)
+		injections["stop"](m)
+		w.await(freshDiscovery, recoveryTime, w.checkDiscovery)
+	}
+}
+
 // checkResolved returns an error unless the programs resolve the instances for which want has true, and none for which it
 // has false. It passes if no instance is sure to be healthy, since silent ones then get the traffic.
 func (w *world) checkResolved(want map[string]bool) error {
@@ -212,7 +226,8 @@ func (w *world) checkResolved(want map[string]bool) error {
 		if err != nil {
 			return err
 		}
-		instances, err := p.client.Resolve(ctx, serviceName)
+		var instances []client.Instance
+		p.own(func() { instances, err = p.client.Resolve(ctx, serviceName) })
 		var got []string
 		for _, in := range instances {
 			if len(got) > 0 && in.ID <= got[len(got)-1] || !slices.Contains(programNames, in.ID) {

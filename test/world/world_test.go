@@ -45,11 +45,15 @@ type world struct {
 	end      context.CancelFunc
 	quiet    chan struct{} // capacity 1; held during synctest.Wait, which allows only one caller
 
-	running        sync.WaitGroup // all goroutines of the world
-	burst          sync.WaitGroup // the steps of the current burst, and what they have started
-	observer       *client.Client // logged in as root; set before the first step
-	baseline       usage          // of the clients; set before the first step
-	serverBaseline usage          // set before the clients start
+	running sync.WaitGroup // all goroutines of the world
+	burst   sync.WaitGroup // the steps of the current burst, and what they have started
+
+	// Set before the first step.
+	observer        *client.Client // logged in as root
+	observerProcess *process
+	baseline        usage // of the clients
+	memberBaseline  usage
+	proxyBaseline   usage
 
 	disturbances
 
@@ -84,16 +88,21 @@ type world struct {
 	releases releases
 }
 
-func newWorld(s schedule, dir string) *world {
-	latency := 500 * time.Microsecond
+// latency returns the least time that a packet takes. Most take up to twice as long.
+func (s schedule) latency() time.Duration {
 	if s.has(withDistance) {
-		latency = 20 * time.Millisecond
+		return 20 * time.Millisecond
 	}
+	return 500 * time.Microsecond
+}
+
+func newWorld(s schedule, dir string) *world {
 	w := &world{
-		schedule: s, dir: dir, began: time.Now(), network: memnet.New(s.Seed, latency), machines: map[string]*machine{},
+		schedule: s, dir: dir, began: time.Now(), network: memnet.New(s.Seed, s.latency()), machines: map[string]*machine{},
 		quiet: make(chan struct{}, 1),
 	}
 	w.ctx, w.end = context.WithCancel(context.Background())
+	w.network.SetOutliers(10 * time.Millisecond)
 	w.addMachines(memberNames...)
 	w.addMachines(fleetNames...)
 	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
@@ -139,15 +148,17 @@ func (w *world) deploy() {
 	for _, name := range memberNames {
 		w.machines[name].supervise(w.runMember)
 	}
+	w.await(progress, recoveryTime, w.checkMembers)
+	w.provision()
+	w.memberBaseline = w.sample(w.measureMembers)
 	w.machines[proxyName].supervise(w.runProxy)
 	if w.hasBalancer() {
 		w.machines[balancerName].supervise(w.runBalancer)
 	}
-	w.await(progress, recoveryTime, w.checkMembers)
-	w.provision()
-	w.observer = w.machines[observerName].start().connect(rootUser)
-	w.startHistory() // which opens the connections of the observer
-	w.serverBaseline = w.sample(w.measureServers)
+	w.observerProcess = w.machines[observerName].start()
+	w.observer = w.observerProcess.connect(rootUser)
+	w.startHistory()
+	w.proxyBaseline = w.sample(w.measureProxy)
 	w.running.Go(w.maintainFolder)
 	w.running.Go(w.runVisitors)
 	for _, name := range w.programNames() {
@@ -199,6 +210,9 @@ func (w *world) execute(s step, isAlone bool) {
 		return
 	}
 	s.Target = target
+	if a.harm != harmless {
+		w.alertPrograms(length)
+	}
 	w.logf("now:   %v", s)
 	defer w.logf("end:   %v", s)
 	w.beBusy()

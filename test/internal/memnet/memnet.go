@@ -26,6 +26,7 @@ type Network struct {
 	mu        sync.Mutex // protects all mutable fields in this package
 	changed   sync.Cond  // wakes Dial and Accept
 	random    *rand.Rand
+	outlier   time.Duration
 	hosts     map[netip.Addr]*Host
 	listeners map[netip.AddrPort]*listener
 	conns     map[*conn]bool // the open ends
@@ -41,6 +42,12 @@ func New(seed uint64, latency time.Duration) *Network {
 	n.changed.L = &n.mu
 	return n
 }
+
+// outlierOdds is the number of writes for each that SetOutliers delays.
+const outlierOdds = 16
+
+// SetOutliers delays some writes by up to d more. Otherwise an exchange of several messages never overtakes a single one.
+func (n *Network) SetOutliers(d time.Duration) { n.update(func() { n.outlier = d }) }
 
 // update makes a change, and wakes all calls that it may concern.
 func (n *Network) update(change func()) {
@@ -184,7 +191,7 @@ func (p *Process) Kill() {
 	})
 }
 
-// Dial connects to IP:PORT. It waits while no packets reach that address.
+// Dial connects to IP:PORT. It waits while no packets reach that address, for as long as Linux does.
 func (p *Process) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -199,6 +206,9 @@ func (p *Process) Dial(ctx context.Context, network, address string) (net.Conn, 
 
 func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error) {
 	from, n := p.host, p.host.n
+	timedOut := os.NewSyscallError("connect", syscall.ETIMEDOUT)
+	ctx, cancel := context.WithTimeoutCause(ctx, connectTimeout, timedOut)
+	defer cancel()
 	time.Sleep(2 * n.latency)
 	defer context.AfterFunc(ctx, func() {
 		n.mu.Lock()
@@ -228,6 +238,9 @@ func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error)
 			n.changed.Broadcast()
 			return near, nil
 		}
+	}
+	if context.Cause(ctx) == timedOut {
+		return nil, timedOut
 	}
 	return nil, ctx.Err()
 }
