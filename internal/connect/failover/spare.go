@@ -49,6 +49,9 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	s.trying, p.mu.spared = true, time.Now()
 	rest := s.pauses.Next()
 	delayMax := 8 * (rest - sparePauseMin) // the first one is not delayed, since a lease may depend on it
+	if failed.isRunning() && rest < sparePauseMax {
+		delayMax = 0 // nor are the next three at a silent endpoint, since a balancer may choose the frozen member again
+	}
 	current, limit := e.link, e.probeLimit()+min(rest, spareDelay)
 	p.running.Go(func() {
 		p.budget.Wait(p.ctx, delayMax)
@@ -83,6 +86,7 @@ func (p *Pool) trySpare(e *Endpoint, current *link, limit time.Duration) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.budget.Resume(0) // the connection has failed, not the cluster, so the leases were not extended
 	e.probe.cancel()
 	e.probe = r
 	p.recordLocked(e, r)

@@ -61,6 +61,7 @@ func timingOf(s situation) timing {
 	case s.endpoints == 1:
 		// In a large fleet, a refusal often means an election under overload, which copies would prolong.
 		t.idle, t.copiesAfterRefusal = max(t.idle, idleInterval), !s.fleet.IsLarge()
+		t.firstSpare -= min(s.fleet.Slack(), spareDelay/2) // the slack has used up the time that is left for its only remedy
 	case !s.hasHeard && s.age < newcomerTime:
 		// The members are more likely to be busy with other new clients than to have failed together. A newcomer does not
 		// know the size of the fleet, so its budget would not restrain it. It waits for its first requests and connections.
