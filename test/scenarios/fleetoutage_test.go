@@ -1,10 +1,17 @@
 package scenarios
 
 import (
+	"context"
 	"fmt"
+	stdlog "log"
+	"net"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -99,4 +106,48 @@ func TestLargeFleet_ResumesItsCalls(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLargeFleet_KeepsItsLeasesBehindATCPBalancer(t *testing.T) {
+	testenv.Full(t)
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		c.crowd()
+		c.setPool("first")
+		followers := c.others(c.leader()) // an election would extend the leases
+		var all []*machine
+		for i := range 8 {
+			var connections atomic.Int64
+			balance := func(ctx context.Context, network, _ string) (net.Conn, error) {
+				to := followers[min(connections.Add(1)/4, 1)] // the first two spare connections reach the frozen member again
+				return c.sockets.Dial(ctx, network, strings.TrimPrefix(to.url, "http://"))
+			}
+			p, err := client.New(client.Config{Endpoints: c.urls()[:1], Context: resolve.WithNetwork(context.Background(), balance)})
+			must(t, err)
+			t.Cleanup(func() { p.Close() })
+			all = append(all, c.machine(fmt.Sprint("machine-", i), p))
+			time.Sleep(430 * time.Millisecond)
+		}
+		time.Sleep(10 * time.Second)
+		thaw := followers[0].freeze()
+		time.Sleep(15 * time.Second)
+		thaw()
+		c.expectRecovery(all, 10*time.Second)
+	})
+}
+
+func TestLargeFleet_ReportsAnOutageWhileItWaits(t *testing.T) {
+	testenv.Full(t)
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		c.crowd()
+		var log strings.Builder
+		defer stdlog.SetOutput(stdlog.Writer())
+		c.setPool("first")
+		c.spreadMachines(1, "", c.urls()...)
+		stdlog.SetOutput(&log)
+		c.strikeAll(12*time.Second, (*member).freeze)
+		stdlog.SetOutput(t.Output())
+		if n := strings.Count(log.String(), "no member has confirmed a request"); n != 3 {
+			t.Errorf("want one line for the folder and for each instance:\n%s", &log)
+		}
+	})
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -20,6 +22,11 @@ import (
 
 // heartbeatWait is how long a probe in a small fleet waits for the response to a heartbeat.
 const heartbeatWait = time.Second
+
+// overdueTime is the duration of a probe after which Options.Overdue is called in a large fleet.
+const overdueTime = 7 * time.Second
+
+var errOverdue = status.Errorf(codes.Unavailable, "no member has confirmed a request within %v", overdueTime)
 
 // A check is the result of a probe for one follower.
 type check struct {
@@ -82,6 +89,9 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 	for i, f := range all {
 		seen[i] = f.revision.Load()
 	}
+	if fd.store.Budget.Clients().IsLarge() {
+		defer time.AfterFunc(overdueTime, func() { reportOverdue(all) }).Stop()
+	}
 	began := time.Now()
 	at, confirmed := fd.heartbeat(interval, periodic)
 	sent := began
@@ -108,6 +118,20 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 		fd.requestProgress()
 	}
 	return nil
+}
+
+func reportOverdue(all []*follower) {
+	for _, f := range all {
+		if f.options.Overdue == nil {
+			continue
+		}
+		f.step(func() error {
+			if err := f.options.Overdue(errOverdue); err != nil {
+				return stop{err}
+			}
+			return nil
+		})
+	}
 }
 
 // heartbeat sends a heartbeat, and returns the position in its response.

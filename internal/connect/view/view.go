@@ -108,6 +108,10 @@ type Options struct {
 	// Failed is called after each failed attempt to follow the store: the copy may be stale until the next Update.
 	// An error ends Follow. By default, Follow ends if the user lacks the permission, and retries otherwise.
 	Failed func(error) error
+
+	// Overdue, if not nil, is like Failed for a check that is still pending after overdueTime. In a large fleet, that check
+	// fails only much later, and users should learn of an outage before then.
+	Overdue func(error) error
 }
 
 func (o Options) timeoutAt(store coord.Store) time.Duration {

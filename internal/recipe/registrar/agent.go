@@ -323,10 +323,22 @@ func describe(r services.Registration, status services.Status) string {
 // follow causes a heartbeat when another process changes a key of the instance, and after each outage.
 func (a *Agent) follow(ctx context.Context, r services.Registration, key string) {
 	byOther := func(e *mvccpb.Event) bool { return !r.Claim.Granted(e.Kv.Lease) }
-	// Heartbeats read the key too, and report the errors.
+	isOverdue := false
+	// Heartbeats read the key too, and report the errors. In a large fleet they wait instead.
 	_ = view.Follow(ctx, a.conn.Store, view.Options{
 		Key: key, ProbeInterval: r.TTL,
+		Overdue: func(err error) error {
+			if !isOverdue && key == services.MarkKey(r.Service, r.ID) { // only one of its views logs
+				isOverdue = true
+				a.Logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
+			}
+			return nil
+		},
 		Apply: func(u view.Update) error {
+			if isOverdue {
+				isOverdue = false
+				a.Logf("the cluster is available again")
+			}
 			if u.Reset && a.conn.Store.Budget.Clients().IsLarge() {
 				return nil // the client's next heartbeat finds any change, and the cluster is busy with reloads
 			}

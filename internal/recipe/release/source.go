@@ -126,6 +126,7 @@ func (s *source) follow(ctx context.Context, store coord.Store, timeout time.Dur
 		v.failed, s.outage = true, true
 		return s.options.Failed(err)
 	}
+	o.Overdue = o.Failed
 	return view.Follow(ctx, store, o)
 }
 
