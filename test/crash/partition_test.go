@@ -3,10 +3,12 @@
 package crash
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -87,10 +89,20 @@ func (c *cluster) killed(some ...*clusterMember) (undo func()) {
 	}
 }
 
+// paused returns once a member has stopped. After the signal alone, its other threads run until one is scheduled to handle it.
 func paused(m *clusterMember) (undo func()) {
 	p := m.process
 	_ = p.Process.Signal(syscall.SIGSTOP) // or it is dead
+	for began := time.Now(); p.executes() && time.Since(began) < timeout; {
+		time.Sleep(time.Millisecond)
+	}
 	return func() { _ = p.Process.Signal(syscall.SIGCONT) }
+}
+
+// executes reports whether the process has neither stopped nor ended.
+func (p *process) executes() bool {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Process.Pid))
+	return err == nil && p.running() && !strings.Contains(string(status), "State:\tT")
 }
 
 // whoLeads calls do with the leader, if there is one.
