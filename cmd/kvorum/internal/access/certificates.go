@@ -40,6 +40,10 @@ new member.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a, err := from.Authority()
+			if errors.Is(err, local.ErrNoCA) && rejoin {
+				return fmt.Errorf("%w. A member needs no token to rejoin it: stop that member, and run \"kvorum rejoin --join\" "+
+					"on its machine with the peer URL of this one", err)
+			}
 			if errors.Is(err, local.ErrNoCA) {
 				return fmt.Errorf("%w. A new member of it needs no token, only --join with the peer address of a member", err)
 			}

@@ -63,16 +63,18 @@ func TestMemberWithoutCA_OnlyJoinTokenAdvisesJoining(t *testing.T) {
 	for _, test := range []struct {
 		command *cobra.Command
 		args    []string
-		advises bool
+		advice  string
 	}{
-		{JoinTokenCommand(nil), nil, true},
-		{clientCertCommand(), []string{"alice"}, false},
+		{JoinTokenCommand(nil), nil, "only --join"},
+		{JoinTokenCommand(nil), []string{"--rejoin"}, "kvorum rejoin --join"},
+		{clientCertCommand(), []string{"alice"}, ""},
 	} {
 		test.command.SetArgs(append(test.args, "--data-dir="+dir))
 		test.command.SetOut(io.Discard)
 		test.command.SetErr(io.Discard)
 		err := test.command.Execute()
-		if !errors.Is(err, local.ErrNoCA) || strings.Contains(err.Error(), "--join") != test.advises {
+		if !errors.Is(err, local.ErrNoCA) || !strings.Contains(err.Error(), test.advice) ||
+			strings.Contains(err.Error(), "--join") != (test.advice != "") {
 			t.Errorf("%s fails with %v", test.command.Name(), err)
 		}
 	}
