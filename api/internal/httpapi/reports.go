@@ -23,7 +23,9 @@ const (
 )
 
 // reports returns the reports of sync that the user may read, up to reportBytesMax.
-func (r *reader) reports() (*[]machines.Report, error) {
+func (r *reader) reports() (*[]machines.Report, error) { return r.decodeReports(machines.Decode) }
+
+func (r *reader) decodeReports(decode func([]*mvccpb.KeyValue) []machines.Report) (*[]machines.Report, error) {
 	var kvs []*mvccpb.KeyValue
 	size := 0
 	for _, prefix := range append([]string{machines.Root}, subject.ServicePrefixes(machines.Service)...) {
@@ -45,7 +47,7 @@ func (r *reader) reports() (*[]machines.Report, error) {
 			}
 		}
 	}
-	all := machines.Decode(kvs)
+	all := decode(kvs)
 	return &all, nil
 }
 
@@ -82,10 +84,10 @@ func (f *failedMachines) value() float64 {
 	defer f.mu.Unlock()
 	if time.Since(f.counted) > failedMachinesAge {
 		reports, err := state.Newest(f.view(), func(v *state.View) (*[]machines.Report, error) {
-			return (&reader{view: v, spans: []state.Span{{End: []byte{0}}}}).reports()
+			return (&reader{view: v, spans: []state.Span{{End: []byte{0}}}}).decodeReports(machines.DecodeFailed)
 		})
 		if err == nil {
-			f.count = countMachines(failedReports(*reports), func(machines.Report) bool { return true })
+			f.count = countMachines(*reports, func(machines.Report) bool { return true })
 		}
 		f.counted = time.Now()
 	}

@@ -1,6 +1,7 @@
 package machines
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"strings"
@@ -84,4 +85,18 @@ func Decode(kvs []*mvccpb.KeyValue) (all []Report) {
 		all = append(all, m.Report)
 	}
 	return all
+}
+
+// DecodeFailed returns the reports of Decode that have an error. It decodes only the keys of those that may have one.
+func DecodeFailed(kvs []*mvccpb.KeyValue) []Report {
+	idOf := func(kv *mvccpb.KeyValue) []byte { return kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:] }
+	suspects := map[string]bool{}
+	for _, kv := range kvs {
+		if services.MayBeFailing(kv.Value) {
+			id := string(idOf(kv))
+			suspects[id], suspects[id+twinSuffix] = true, true
+		}
+	}
+	kvs = slices.DeleteFunc(slices.Clone(kvs), func(kv *mvccpb.KeyValue) bool { return !suspects[string(idOf(kv))] })
+	return slices.DeleteFunc(Decode(kvs), func(r Report) bool { return r.Error == "" })
 }

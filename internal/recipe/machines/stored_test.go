@@ -2,9 +2,12 @@ package machines
 
 import (
 	"reflect"
+	"slices"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // The sample has the format of commit 64ba5be3, which every later version must read.
@@ -56,5 +59,23 @@ func TestDecode_ReadsTheTagOfAnUnidentifiedPoller(t *testing.T) {
 	want := []Report{{Machine: "m", Target: "/c/", Prefixes: []string{"/c/"}, Staged: true, Unidentified: true}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestDecodeFailed_AgreesWithDecode(t *testing.T) {
+	record := func(root, machine, fields string) *mvccpb.KeyValue {
+		return &mvccpb.KeyValue{Key: []byte(root + "kvorum-sync.state/" + machine + "-1"), Lease: 1, Value: []byte(
+			`{"meta":{"machine":"` + machine + `","prefix-0":"\"/c/\"","target":"/c/"},"heartbeat_ttl":10` + fields + `}`)}
+	}
+	const shared, private, failing = "/kvorum/services/", Root + "/c/", `,"failing":"invalid"`
+	kvs := []*mvccpb.KeyValue{
+		record(shared, "bad", failing), record(shared, "good", ""), record(shared, "failing", ""),
+		record(shared, "forged", failing), record(private, "forged", ""),
+		record(shared, "drained", failing),
+		{Key: []byte(services.MarkKey(Service, "drained-1")), Value: []byte(`{"drained":"2000-01-01T00:00:00Z"}`)},
+	}
+	want := slices.DeleteFunc(Decode(kvs), func(r Report) bool { return r.Error == "" })
+	if got := DecodeFailed(kvs); !reflect.DeepEqual(got, want) || len(got) != 1 {
+		t.Errorf("got %+v, want only the first of %+v", got, want)
 	}
 }

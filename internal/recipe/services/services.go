@@ -14,6 +14,7 @@
 package services
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"net"
@@ -175,6 +176,9 @@ func (s *stored) set(k kind, kv *mvccpb.KeyValue) {
 		}
 	}
 }
+
+// MayBeFailing reports, without decoding it, whether a value may be the record of an instance whose check has failed.
+func MayBeFailing(value []byte) bool { return bytes.Contains(value, []byte(`"failing"`)) }
 
 // owns reports whether kv exists and was written for this instance's record.
 func (s *stored) owns(kv *mvccpb.KeyValue) bool {
