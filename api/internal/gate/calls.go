@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -180,7 +181,7 @@ func (m *Method) End(ctx context.Context, began time.Time, err error, cost usage
 	if err == nil {
 		m.sent.Inc()
 	}
-	if slow := m.calls.gate.Limits().SlowRequest; slow > 0 && took > slow && !m.waits {
+	if slow := m.calls.gate.Limits().SlowRequest; slow > 0 && took > slow && m.logsSlowCalls() {
 		m.logSlow(ctx, began, took, messages())
 	}
 	return err
@@ -196,6 +197,11 @@ func (m *Method) finish(ctx context.Context, took time.Duration, err error) {
 	}
 	m.handled[code].Inc()
 	m.seconds.Observe(took.Seconds())
+}
+
+// logsSlowCalls excludes health checks too. In an outage, one from each client of a large fleet waits for a leader.
+func (m *Method) logsSlowCalls() bool {
+	return !m.waits && m.name != healthpb.Health_Check_FullMethodName
 }
 
 // logSlow logs a slow call with the sizes of values, but never with values, which
