@@ -128,7 +128,7 @@ func (fd *feed) movesOn(err error) bool {
 func (fd *feed) followers() []*follower {
 	fd.mu.Lock()
 	defer fd.mu.Unlock()
-	return slices.Collect(maps.Values(fd.mu.followers))
+	return slices.AppendSeq(make([]*follower, 0, len(fd.mu.followers)), maps.Values(fd.mu.followers))
 }
 
 // receive passes each response of the stream to the followers that it concerns.

@@ -125,18 +125,18 @@ func (f *follower) proceed() error {
 		return nil
 	}
 	f.deferred = nil
-	return f.aimAt(*c)
+	return f.aimAt(c)
 }
 
 // aimAt makes a check the target, unless it shows that the store is another one.
-func (f *follower) aimAt(c check) error {
+func (f *follower) aimAt(c *check) error {
 	if c.err != nil {
 		return c.err
 	}
 	if !c.store.Continues(lineage.Position{Cluster: f.first.Cluster, ID: f.lineageID, Revision: c.seen}) {
 		return ErrReplaced
 	}
-	f.lineageID, f.target = cmp.Or(f.lineageID, c.store.ID), &c
+	f.lineageID, f.target = cmp.Or(f.lineageID, c.store.ID), c
 	if revision := f.revision.Load(); revision >= c.store.Revision {
 		return f.apply(Update{Revision: revision})
 	}
