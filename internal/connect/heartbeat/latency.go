@@ -14,7 +14,7 @@ import (
 // late, and the clients' search for a better member completes the overload.
 //
 // So deferred work begins only directly after a heartbeat that was prompt. That measurement costs no request, and is never
-// outdated. As soon as a queue forms at a member, no client adds to it, and the work proceeds as fast as the member allows.
+// outdated. As soon as a queue forms at a member, no client adds to it.
 //
 // A queue can still form for other reasons. A late heartbeat then looks like a failed member, and each check or separate
 // renewal costs that member several times as much as a heartbeat. So a client that has just seen a late response waits longer
@@ -28,7 +28,7 @@ const (
 	// deferMax limits the wait of a client that gets no responses to heartbeats, but may be able to write.
 	deferMax = 3 * time.Minute
 
-	// spreadMax limits the random delay before each look at the heartbeats, which doubles while they are slow.
+	// spreadMax limits the random delay between two looks at the heartbeats, which doubles while they are slow.
 	spreadMax = 12 * time.Second
 
 	// turnLength is how long further work counts as a part of that which has just been deferred.
@@ -74,16 +74,29 @@ func (b *Budget) Allowance() time.Duration {
 	return min(allowanceFactor*b.latency.delay, allowanceMax)
 }
 
+// A Cost is the number of requests that the members execute for some work.
+type Cost int
+
+// The costs of requests. Each of the usual three members executes a write.
+const (
+	ReadCost  Cost = 1
+	WriteCost Cost = 3
+)
+
 // Defer delays work that all machines of a large fleet have after the same event, until the member has time for it or ctx ends.
-func (b *Budget) Defer(ctx context.Context) {
-	spread := min(2*b.Clients().Spacing(), spreadMax)
-	if spread == 0 || b.hasTurn() {
+//
+// Heartbeats are slow only once a member is saturated, and a garbage collection then stalls it for long enough to cause an
+// election. So the first delay grows with the cost, which keeps the whole fleet at the rate of pace.Clients.Spacing.
+func (b *Budget) Defer(ctx context.Context, cost Cost) {
+	spacing := b.Clients().Spacing()
+	if spacing == 0 || b.hasTurn() {
 		return
 	}
 	limited, cancel := context.WithTimeout(ctx, deferMax-rand.N(deferMax/2))
 	defer cancel()
-	spreads := pause.Backoff{Min: spread, Max: spreadMax}
-	for began := time.Now(); pause.For(limited, rand.N(spreads.Next())); {
+	spread := min(time.Duration(cost)*spacing, DelayMax)
+	later := pause.Backoff{Min: min(2*spread, spreadMax), Max: spreadMax}
+	for began := time.Now(); pause.For(limited, rand.N(spread)); spread = later.Next() {
 		if b.isNextPrompt(limited, time.Since(began)/toleranceDivisor) {
 			break
 		}

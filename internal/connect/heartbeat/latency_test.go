@@ -45,7 +45,7 @@ func TestDefer_AdmitsWorkAsFastAsTheMemberServesIt(t *testing.T) {
 					}
 				})
 				working.Go(func() {
-					b.Defer(ctx)
+					b.Defer(ctx, 2*ReadCost)
 					member.serve(work)
 				})
 			}
@@ -61,14 +61,39 @@ func TestDefer_AdmitsWorkAsFastAsTheMemberServesIt(t *testing.T) {
 	}
 }
 
+func TestDefer_SpreadsCostlyWorkFurther(t *testing.T) {
+	const machines, samples = 5000, 200
+	for _, cost := range []Cost{WriteCost, 2 * WriteCost} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			var working sync.WaitGroup
+			for range samples {
+				b := new(Budget)
+				b.Observe(machines)
+				ctx, cancel := context.WithCancel(t.Context())
+				working.Go(func() {
+					for pause.For(ctx, time.Second) {
+						b.Responded(time.Millisecond)
+					}
+				})
+				working.Go(func() { b.Defer(ctx, cost); cancel() })
+			}
+			working.Wait()
+			if rate := machines * float64(cost) / time.Since(began).Seconds(); rate < 900 || rate > 1200 {
+				t.Errorf("at a cost of %d, prompt members get %.0f requests a second", cost, rate)
+			}
+		})
+	}
+}
+
 func TestDefer_EndsWithoutAPromptHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b Budget
 		b.Observe(5000)
 		began := time.Now()
-		b.Defer(t.Context())
+		b.Defer(t.Context(), WriteCost)
 		first := time.Since(began)
-		b.Defer(t.Context())
+		b.Defer(t.Context(), WriteCost)
 		if first < deferMax/2 || first > deferMax || time.Since(began) != first {
 			t.Errorf("the first call has taken %v, and both %v", first, time.Since(began))
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
@@ -42,6 +43,21 @@ func TestRollout_NamesTheMachinesOfALargeStageInLists(t *testing.T) {
 		lists, _, err := f.read(t.Context(), f.key(nameKeys))
 		must(t, err)
 		equal(t, len(lists), 0)
+	})
+}
+
+func TestRollout_SpacesItsRoundsInALargeFleet(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		canary, other := f.follow("m1"), f.follow("m2")
+		f.Store.Budget = new(heartbeat.Budget) // only for the publisher
+		f.Store.Budget.Observe(5000)
+		end := f.start("a=2", "1:0s,2:0s")
+		time.Sleep(8 * time.Second)
+		equal(t, canary.history()+" "+other.history(), "a=1,a=2 a=1")
+		time.Sleep(3 * time.Second)
+		equal(t, other.history(), "a=1,a=2")
+		must(t, end())
 	})
 }
 

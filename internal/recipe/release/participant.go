@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -187,6 +188,9 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	}
 }
 
+// candidateCost covers the reads of a name list, of a page of the manifest and of a value, and then the report.
+const candidateCost = 3*heartbeat.ReadCost + heartbeat.WriteCost
+
 // deferListings calls changed some time after each value on due, until ctx ends. If all machines of a large stage read their
 // name lists and the candidate at once, they would delay the heartbeats.
 func (p *Participant) deferListings(ctx context.Context, due <-chan struct{}, changed func()) {
@@ -195,7 +199,7 @@ func (p *Participant) deferListings(ctx context.Context, due <-chan struct{}, ch
 		case <-ctx.Done():
 			return
 		case <-due:
-			p.folder.Store.Budget.Defer(ctx)
+			p.folder.Store.Budget.Defer(ctx, candidateCost)
 			p.waitsForTurn.Store(false)
 			changed()
 		}

@@ -212,7 +212,7 @@ func (r *reporter) awaitChange(ctx context.Context, budget *heartbeat.Budget, st
 			// All machines receive a change at once. If they reported at once too, they would delay its delivery.
 			isDeferred = true
 			deferring.Go(func() {
-				budget.Defer(ctx)
+				budget.Defer(ctx, heartbeat.WriteCost)
 				due()
 			})
 		}

@@ -24,6 +24,9 @@ const (
 
 	// judgeTimePerTarget extends that interval in a large fleet, so that evaluations take a constant share of a processor.
 	judgeTimePerTarget = 100 * time.Microsecond
+
+	// deliveryMax limits the time that a confirmed round waits for its delivery to the rest of a large fleet.
+	deliveryMax = 10 * time.Second
 )
 
 // A stager takes a candidate through its stages.
@@ -222,13 +225,17 @@ func (s *stager) confirm(ctx context.Context) error {
 
 // awaitRound waits until all selected machines have confirmed the round, or the limit has passed. The machines of a large stage
 // take turns, for as long as the members need. So there, the limit counts from the latest confirmation.
+//
+// Each round is sent to the whole fleet, even if one canary confirms it at once. Several in a row would delay all heartbeats
+// until the machines search for another member. So in a large fleet, a round lasts until the members have had time to deliver it.
 func (s *stager) awaitRound(ctx context.Context) error {
 	fewest, since := math.MaxInt, time.Now()
+	delivered := since.Add(min(2*s.folder.Store.Budget.Clients().Spacing(), deliveryMax))
 	return s.watch(ctx, math.MaxInt64, func(p Progress) bool {
 		if late := p.countLate(); s.rollout.isLarge() && late < fewest {
 			fewest, since = late, time.Now()
 		}
-		return p.IsConfirmed() || time.Since(since) >= s.Limit
+		return (p.IsConfirmed() && !time.Now().Before(delivered)) || time.Since(since) >= s.Limit
 	})
 }
 
