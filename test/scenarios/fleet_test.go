@@ -162,8 +162,15 @@ func TestLargeFleet_AnIdleMachineSendsOneHeartbeat(t *testing.T) {
 
 func TestLargeFleet_OutlastsTheFailureOfAnyMember(t *testing.T) {
 	testenv.Full(t)
+	t.Run("1000", func(t *testing.T) { failEachMember(t, 1, 7*time.Second) })
+	t.Run("5000", func(t *testing.T) { failEachMember(t, 5, 9*time.Second) })
+}
+
+func failEachMember(t *testing.T, thousands int, limit time.Duration) {
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+		for range thousands {
+			c.crowd()
+		}
 		c.setPool("first")
 		var all []*machine
 		for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
@@ -184,7 +191,7 @@ func TestLargeFleet_OutlastsTheFailureOfAnyMember(t *testing.T) {
 				for _, machine := range all {
 					wait.For(t, value, func() bool { return machine.value.Load() == value })
 				}
-				if took := time.Since(began); took > 7*time.Second {
+				if took := time.Since(began); took > limit {
 					t.Errorf("%s: a change has taken %v", value, took)
 				}
 				time.Sleep(time.Until(began.Add(13 * time.Second)))

@@ -77,6 +77,30 @@ func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
 	}
 }
 
+// A busy member pauses for its garbage collections, which can cause an election. If thousands of clients reacted to that, they
+// would overload the cluster.
+func TestLargeFleet_IgnoresABriefLossOfTheLeader(t *testing.T) {
+	testenv.Full(t)
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		for range 4 {
+			c.crowd()
+		}
+		c.setPool("first")
+		all := c.spreadMachines(30, "", c.urls()...)
+		const checks = `grpc_server_started_total{grpc_method="Check"`
+		before := c.total(checks)
+		for _, follower := range c.others(c.leader()) {
+			heal := follower.cutOff()
+			time.Sleep(1300 * time.Millisecond)
+			heal()
+			time.Sleep(10 * time.Second)
+		}
+		if n := c.total(checks) - before; n > 0 {
+			t.Errorf("%v health checks from %d machines", n, len(all))
+		}
+	})
+}
+
 func TestLargeFleet_ResumesItsCalls(t *testing.T) {
 	testenv.Full(t)
 	outage := func(length time.Duration) func(*cluster) {

@@ -14,10 +14,28 @@ import (
 // heartbeat executes a heartbeat; see docs/decisions/0032-heartbeat.md. It returns no errors: after a response that confirms
 // nothing, the client makes ordinary calls, whose errors are reported, counted and audited.
 func (s *server) heartbeat(ctx context.Context, r *heartbeatpb.Request) *heartbeatpb.Response {
-	declined := &heartbeatpb.Response{Declined: true}
-	if r.Periodic {
-		s.fleet.gather(ctx)
+	if !r.Periodic {
+		return s.tryHeartbeat(ctx, r)
 	}
+	deadline := time.Now().Add(s.fleet.clients().Lateness())
+	s.fleet.gather(ctx)
+	response := s.tryHeartbeat(ctx, r)
+	if !response.Declined || !s.backend.Status().CutOff || !time.Now().Before(deadline) {
+		return response
+	}
+
+	// A client whose heartbeat is declined checks all members, and moves its watchers. During an election, hundreds of a large
+	// fleet would do so, and their load would cause the next election. So the heartbeat waits briefly for a leader.
+	limited, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if s.backend.Barrier(limited) != nil {
+		return response
+	}
+	return s.tryHeartbeat(ctx, r)
+}
+
+func (s *server) tryHeartbeat(ctx context.Context, r *heartbeatpb.Request) *heartbeatpb.Response {
+	declined := &heartbeatpb.Response{Declined: true}
 	if s.gate.Admission.Recovering() || s.gate.Admission.Enter(ctx, false) != nil || s.backend.View().ReadOnly() != nil {
 		return declined
 	}

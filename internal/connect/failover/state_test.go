@@ -37,9 +37,23 @@ func TestJudge(t *testing.T) {
 func TestTiming_ProbesBeforeHalfOfATTLHasPassed(t *testing.T) {
 	const ms = time.Millisecond
 	for ttl, want := range map[time.Duration]time.Duration{0: 5000 * ms, 30000 * ms: 5000 * ms, 3000 * ms: 1500 * ms, 600 * ms: 500 * ms} {
+		if got := timingOf(situation{fleet: 1000, endpoints: 3, hasHeard: true, period: ttl / 3}).idle; got != want {
+			t.Errorf("TTL %v: probes every %v, want %v", ttl, got, want)
+		}
+	}
+}
+
+func TestTiming_WaitsForAStallOnlyAsLongAsItsLeasesAllow(t *testing.T) {
+	const ms = time.Millisecond
+	for ttl, want := range map[time.Duration]time.Duration{
+		0: 7500 * ms, 30000 * ms: 7500 * ms, 9000 * ms: 6500 * ms, 3000 * ms: 1500 * ms, 600 * ms: 500 * ms,
+	} {
 		if got := timingOf(situation{fleet: 5000, endpoints: 3, hasHeard: true, period: ttl / 3}).idle; got != want {
 			t.Errorf("TTL %v: probes every %v, want %v", ttl, got, want)
 		}
+	}
+	if got := timingOf(situation{fleet: 5000, endpoints: 1}).idle; got != 5000*ms {
+		t.Errorf("an only endpoint is probed every %v", got)
 	}
 }
 

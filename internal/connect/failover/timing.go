@@ -43,15 +43,26 @@ const (
 	newcomerTime = time.Minute
 )
 
+// stall returns the part of pace.Clients.Stall that a client can afford to wait.
+func (s situation) stall() time.Duration {
+	switch {
+	case s.endpoints == 1: // it needs that time for spare connections
+		return 0
+	case s.period > 0: // a second and a sixth of the TTL remain for the probe and a renewal
+		return min(s.fleet.Stall(), max(s.period-time.Second, 0))
+	}
+	return s.fleet.Stall()
+}
+
 func timingOf(s situation) timing {
 	t := timing{slack: s.fleet.Slack(), reuse: s.fleet.Slack(), longWait: probeTimeout, opensSpares: true}
 	t.resumption, t.waitsAtAll = t.slack, s.suspended && s.endpoints > 1 // an only endpoint may lead to another member each time
 	if s.period > 0 {
 		t.resumption = min(t.resumption, s.period)
-		// A member is probed at the latest when half of a TTL has passed, which leaves time to renew the lease at another.
+		// The slack ends when half of a TTL has passed, which leaves time to renew the lease at another member.
 		t.slack = min(t.slack, max(s.period*3/2-probeInterval, 0))
 	}
-	t.slack += s.allowance // a member that has just been slow is more likely to be busy than to have failed
+	t.slack += max(s.stall(), s.allowance) // a member that has just been slow is more likely to be busy than to have failed
 	t.firstSpare = spareDelay + s.allowance
 	t.fresh, t.idle = time.Second+t.slack, probeInterval+t.slack
 	if s.fleet.IsLarge() {

@@ -21,6 +21,11 @@ const (
 	gatherMax, gatherMin = 300 * time.Millisecond, 100 * time.Millisecond
 	gatherClients        = 1000
 
+	// stallMax is reached at 3,500 clients. A client then leaves a failed member within 8 s of its last heartbeat.
+	stallMax       = 2500 * time.Millisecond
+	stallPerClient = time.Millisecond
+	stallClients   = 1000
+
 	// eventDelayMax allows a stream ten messages with events a second.
 	eventDelayMax = 100 * time.Millisecond
 
@@ -40,6 +45,12 @@ func (n Clients) excess() time.Duration {
 // Slack returns how much longer than in a small fleet an idle client waits for a sign that its member works.
 func (n Clients) Slack() time.Duration { return min(n.excess()*slackPerClient, slackMax) }
 
+// Stall returns how much longer than Slack a working member may be silent. Collecting its garbage, and sending one event to all
+// clients, both take time in proportion to the fleet. If the clients left it for that, their move would overload all members.
+func (n Clients) Stall() time.Duration {
+	return min(max(n.excess()-Clients(stallClients).excess(), 0)*stallPerClient, stallMax)
+}
+
 // Timeout extends the timeout of work that a client does in the background. If all clients gave up at a slow member and started
 // over, none would ever finish. They still leave a failed member, because that does not depend on timeouts.
 func (n Clients) Timeout(usual time.Duration) time.Duration { return usual + 8*n.Slack() }
@@ -47,6 +58,9 @@ func (n Clients) Timeout(usual time.Duration) time.Duration { return usual + 8*n
 // Heartbeat returns the shortest interval of an idle client's heartbeats, unless a lease needs a shorter one. A response
 // may be a third of that late before the Slack has passed.
 func (n Clients) Heartbeat() time.Duration { return n.Slack() * 3 / 4 }
+
+// Lateness returns how late the response to a heartbeat may be before an idle client suspects its member.
+func (n Clients) Lateness() time.Duration { return n.Slack() - n.Heartbeat() + n.Stall() }
 
 // Gather returns how long a member may delay a periodic renewal, to confirm it together with others.
 func (n Clients) Gather() time.Duration {
