@@ -47,15 +47,24 @@ func (s *swap) serveHash(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.hashWanted.Store(true)
-	switch own := s.rehearsal.Load(); {
+	own := s.rehearsal.Load()
+	refuse := func(text string, code int) {
+		// The caller never repeats a refused comparison. But if an adoption fails, this member converts its keys again, and may
+		// be the only one that can confirm those of the caller.
+		if s.adopting.Load() || s.rehearsal.Load() != own {
+			text, code = phaseConverting.String(), http.StatusServiceUnavailable
+		}
+		http.Error(w, text, code)
+	}
+	switch {
 	case s.report.Load().Fenced, own != nil && isClosed(own.done):
-		http.Error(w, "this member has no converted keys to compare", http.StatusGone)
+		refuse("this member has no converted keys to compare", http.StatusGone)
 	case own == nil || !isClosed(own.converted):
 		http.Error(w, phaseConverting.String(), http.StatusServiceUnavailable)
 	default:
 		h, err := own.hash(r.Context(), want)
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
+			refuse(err.Error(), http.StatusBadRequest)
 			return
 		}
 		_ = json.NewEncoder(w).Encode(h) // fails only if the client is gone

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -103,7 +104,8 @@ func remoteHasher(dial DialFunc, cluster uint64, address string) hasher {
 // this member's hash adapts. Only a wrong guess costs a second hash.
 type comparer struct {
 	own     hasher
-	serving bool // etcd has a quorum
+	serving bool  // etcd has a quorum
+	upTo    int64 // the newest revision to compare; 0 means no limit
 
 	// timeout limits a request for a given revision. etcd 3.4 never responds if it lacks that revision.
 	timeout time.Duration
@@ -122,7 +124,7 @@ func (c comparer) compare(ctx context.Context, other hasher) (takeover.Compariso
 // compareOnce is one attempt of compare. final is set if another one cannot succeed.
 func (c comparer) compareOnce(ctx context.Context, other hasher) (_ takeover.Comparison, final bool, err error) {
 	var none takeover.Comparison
-	ours, err := c.own(ctx, keyHash{})
+	ours, err := c.own(ctx, keyHash{Revision: c.upTo})
 	if err != nil {
 		return none, false, err
 	}
@@ -233,6 +235,8 @@ type comparisons struct {
 	running sync.WaitGroup
 	pending map[uint64]chan compared // by member ID; nil once the result is in results
 	results []compared
+
+	narrowed map[uint64]int64 // by member ID: the revision at which narrow has repeated the comparison
 }
 
 // update starts a comparison with each voter that responds, and reports whether all of those have ended. Only one etcd
@@ -256,21 +260,55 @@ func (c *comparisons) update(others *survey, voters []etcdMember, own hasher) (c
 		}
 		select {
 		case one := <-result:
-			c.results, c.pending[m.ID] = append(c.results, one), nil
+			c.record(one)
 		default:
 			if responds && result != nil {
 				complete = false
 			}
 		}
 	}
-	return complete
+	return complete && !c.narrow(others, own)
+}
+
+// record stores the result of a comparison. That of a repetition counts only if it shows an earlier difference.
+func (c *comparisons) record(one compared) {
+	c.pending[one.member.ID] = nil
+	switch i := slices.IndexFunc(c.results, func(r compared) bool { return r.member.ID == one.member.ID }); {
+	case i < 0:
+		c.results = append(c.results, one)
+	case one.err == nil && !one.Equal:
+		c.results[i] = one
+	}
+}
+
+// narrow repeats the comparison with each swapped member that differs, at the revision of a voter that agrees but is behind.
+// It reports whether it has started one.
+//
+// That voter cannot settle a difference beyond its own revision, and cannot catch up once etcd has stopped. Without the
+// repetition, one damaged member would keep an intact one with the newest log from ever taking over.
+func (c *comparisons) narrow(others *survey, own hasher) (started bool) {
+	agreed := int64(math.MaxInt64)
+	for _, one := range c.results {
+		if one.err == nil && one.Equal {
+			agreed = min(agreed, one.Revision)
+		}
+	}
+	for _, one := range c.results {
+		differsLater := one.err == nil && !one.Equal && one.Revision > agreed
+		r, responds := others.find(one.member)
+		if differsLater && c.narrowed[one.member.ID] != agreed && responds && r.program != etcd && r.servesHashes() {
+			c.narrowed[one.member.ID], started = agreed, true
+			c.start(others, one.member, r, own)
+		}
+	}
+	return started
 }
 
 // start starts the comparison with a voter that has sent a response.
 func (c *comparisons) start(others *survey, m etcdMember, r response, own hasher) chan compared {
 	result := make(chan compared, 1)
 	c.pending[m.ID] = result
-	with := comparer{own: own, serving: r.program == etcd && len(others.etcdQuorum()) > 0, timeout: c.timeout}
+	with := comparer{own: own, serving: r.program == etcd && len(others.etcdQuorum()) > 0, upTo: c.narrowed[m.ID], timeout: c.timeout}
 	if with.serving {
 		c.log.Info("comparing the keys with another member, which applies no writes meanwhile", "member", m.label())
 	}

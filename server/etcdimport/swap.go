@@ -23,6 +23,7 @@ type swap struct {
 	report     atomic.Pointer[takeover.Report]
 	rehearsal  atomic.Pointer[rehearsal] // nil until it is needed
 	hashWanted atomic.Bool               // Another member waits for the hash of the rehearsal.
+	adopting   atomic.Bool               // adopt is running
 
 	// Owned by run.
 	clients     *clientHandler
@@ -41,7 +42,9 @@ type swap struct {
 // none if another member has.
 func (c *conversion) swap(ctx context.Context) error {
 	s := &swap{conversion: c, unadoptable: map[uint64]bool{}}
-	s.comparisons = comparisons{log: c.Logger, timeout: c.source.hashTimeout(), pending: map[uint64]chan compared{}}
+	s.comparisons = comparisons{
+		log: c.Logger, timeout: c.source.hashTimeout(), pending: map[uint64]chan compared{}, narrowed: map[uint64]int64{},
+	}
 	if err := s.loadReport(); err != nil {
 		return err
 	}
@@ -227,6 +230,8 @@ func (s *swap) checkRehearsal() {
 // adopt completes the rehearsal with the newer log of another member, and compares the result with that member's
 // database. If that fails, the other member converts its data.
 func (s *swap) adopt(ctx context.Context, candidate uint64) {
+	s.adopting.Store(true)
+	defer s.adopting.Store(false)
 	from, r := s.others.swapped(candidate), s.rehearsal.Load()
 	peer := newPeerClient(s.others.dial, s.source.log.Cluster, from.from)
 	defer peer.close()

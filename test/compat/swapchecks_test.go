@@ -73,19 +73,24 @@ func TestSwap_RefusesInTime(t *testing.T) {
 func TestSwap_DamagedDataNeverWins(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
-	d.startWithData()
-	intact, damaged := d.members[0], d.members[1]
-	intact.Stop()
-	d.write(damaged)
-	d.members[2].Kill()
-	damaged.Kill()
-	d.damage(damaged)
-	d.start(intact, d.kvorum)
-	d.start(damaged, d.kvorum)
-	damaged.AwaitOutput(t, "Swap another member")
-	d.finishSwap(d.members)
-	d.verify(d.members)
+	for name, first := range map[string]int{"the third is current": 0, "the third is behind": 2} {
+		t.Run(name, func(t *testing.T) {
+			d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
+			d.startWithData()
+			intact, damaged := d.members[first], d.members[1]
+			d.members[0].Stop()
+			d.write(damaged)
+			d.write(damaged) // The two newer logs now record that the first write is committed.
+			d.members[2].Kill()
+			damaged.Kill()
+			d.damage(damaged)
+			d.start(intact, d.kvorum)
+			d.start(damaged, d.kvorum)
+			damaged.AwaitOutput(t, "Swap another member")
+			d.finishSwap(d.members)
+			d.verify(d.members)
+		})
+	}
 }
 
 // hashes returns how often etcd has read its database for a hash, and how long that took in all.
