@@ -75,6 +75,9 @@ func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {
 			}
 			c.reportLineage()
 			c.holdElection()
+			if resumed := c.pool.Budget().Suspension(); resumed != nil {
+				<-resumed // background calls resume after a random delay, which is not a part of the read
+			}
 			_, before := c.received()
 			n := c.slowRead(30 * time.Second)
 			if _, probes := c.received(); n != 1 || probes-before > 12 { // one in 5 s, each for the watch and the read
