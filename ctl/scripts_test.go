@@ -8,6 +8,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -18,6 +19,7 @@ func TestScripts(t *testing.T) {
 		Dir: "testdata",
 		Setup: func(env *testscript.Env) error {
 			server := process.Start(env.T().(testing.TB), process.Options{Flags: []string{"--bcrypt-cost=4"}})
+			env.Vars = testenv.MinimalEnviron(env.Vars...)
 			env.Setenv("KVORUM_ENDPOINTS", server.ClientAddr)
 			env.Setenv("ADDR", server.ClientAddr)
 			env.Setenv(timeoutVariable, os.Getenv(timeoutVariable))
@@ -31,6 +33,7 @@ func TestOffline(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/offline",
 		Setup: func(env *testscript.Env) error {
+			env.Vars = testenv.MinimalEnviron(env.Vars...)
 			env.Setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:1") // a server of this machine may use the default
 			return nil
 		},

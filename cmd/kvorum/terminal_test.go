@@ -36,11 +36,11 @@ func newTerminal(t *testing.T) terminal {
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
 	}})
 	server.AwaitFormat(t)
-	return terminal{t, dir, []string{
-		"PATH=" + filepath.Dir(process.Binary(t)) + ":" + os.Getenv("PATH"), "HOME=" + dir, "KVORUM_COMMAND_TIMEOUT=1m",
-		"KVORUM_ENDPOINTS=" + server.ClientAddr, "DATA=" + server.DataDir, "FREE=" + port.Free(t),
+	return terminal{t, dir, testenv.MinimalEnviron(
+		"PATH="+filepath.Dir(process.Binary(t))+":"+os.Getenv("PATH"), "HOME="+dir, "KVORUM_COMMAND_TIMEOUT=1m",
+		"KVORUM_ENDPOINTS="+server.ClientAddr, "DATA="+server.DataDir, "FREE="+port.Free(t),
 		fmt.Sprint("PID=", server.PID()),
-	}}
+	)}
 }
 
 func (term terminal) try(line string) (stdout string, err error) {

@@ -18,10 +18,14 @@ const isolatedVariable = "TESTENV_ISOLATED"
 
 // foreignPrefixes start the names of variables that configure kvorum, its libraries, or programs that tests run.
 var foreignPrefixes = []string{
-	"KVORUM_", "ETCD_", "ETCDCTL_", "ETCDUTL_", "AWS_", "CONSUL_", "OTEL_", "GRPC_", "GIT_", "XDG_STATE_HOME", "XDG_CONFIG_HOME",
+	"KVORUM_", "ETCD_", "ETCDCTL_", "ETCDUTL_", "AWS_", "CONSUL_", "OTEL_", "GRPC_", "GIT_", "XDG_CONFIG_HOME",
 	"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "NOTIFY_SOCKET", "GOGC", "GOMEMLIMIT",
 	"NO_COLOR", "COLUMNS", "EDITOR", "VISUAL", "PAGER", "LC_", "LANGUAGE",
 }
+
+// stateVariable selects the default location of data directories, and noState is a value that not even root can create.
+// Without it, commands would find the members that run on this machine, and some commands would change them.
+const stateVariable, noState = "XDG_STATE_HOME", "/proc/no-state"
 
 // caller is the environment before isolate has changed it.
 var caller = os.Environ()
@@ -39,8 +43,8 @@ func init() {
 	}
 }
 
-// isolate makes this process and its children independent of the caller's variables, time zone, umask, ignored signals
-// and terminal.
+// isolate makes this process and its children independent of the caller's variables, data directories, time zone, umask,
+// ignored signals and terminal.
 func isolate() {
 	setenv(isolatedVariable, cmp.Or(os.Getenv(TierVariable), "quick"))
 	for _, variable := range caller {
@@ -49,6 +53,7 @@ func isolate() {
 			os.Unsetenv(name)
 		}
 	}
+	setenv(stateVariable, noState)
 	setenv("TZ", "UTC")
 	time.Local = time.UTC
 	setenv("AWS_EC2_METADATA_DISABLED", "true") // or a client without credentials asks a link-local address for some
@@ -69,6 +74,12 @@ func setenv(name, value string) {
 	if err := os.Setenv(name, value); err != nil {
 		panic(err)
 	}
+}
+
+// MinimalEnviron returns an isolated environment for a child that must not inherit the test's. It has only PATH and the
+// given variables, which take precedence in an exec.Cmd.
+func MinimalEnviron(variables ...string) []string {
+	return append([]string{"PATH=" + os.Getenv("PATH"), stateVariable + "=" + noState}, variables...)
 }
 
 // CallerEnviron returns the environment with which the tests were started. The go command needs it, for example to

@@ -32,6 +32,16 @@ func TestIsolate_ChildrenInheritNothing(t *testing.T) {
 	}
 }
 
+func TestIsolate_HidesTheDataDirectoriesOfThisMachine(t *testing.T) {
+	for name, env := range map[string][]string{"inherited": os.Environ(), "minimal": MinimalEnviron()} {
+		cmd := exec.Command("sh", "-c", `test -n "$XDG_STATE_HOME" && ! mkdir -p "$XDG_STATE_HOME"`)
+		cmd.Env = env
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("the %s environment has a usable directory for state: %v %s", name, err, out)
+		}
+	}
+}
+
 func TestIsolate_AsksNoOtherHost(t *testing.T) {
 	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
 		t.Error("the AWS SDK may ask the metadata service")

@@ -30,7 +30,7 @@ import (
 // command returns a kvorum command whose data segment is limited, as by "ulimit -d".
 func command(t *testing.T, limit string, args ...string) *exec.Cmd {
 	cmd := exec.Command("sh", append([]string{"-c", "ulimit -d " + limit + ` && exec "$@"`, "sh", process.Binary(t)}, args...)...)
-	cmd.Env = []string{}
+	cmd.Env = testenv.MinimalEnviron()
 	return cmd
 }
 

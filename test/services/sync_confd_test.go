@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -36,7 +37,7 @@ func TestSync_HonorsOrRejectsSettingsOfConfd(t *testing.T) {
 		writeFile(t, confd, "confd.toml", "onetime=true\n"+connection+settings)
 		cmd := exec.Command(process.Binary(t),
 			append([]string{"sync", "--confd", confd, "--command-timeout=1m", "--dial-timeout=1m"}, flags...)...)
-		cmd.Args[0], cmd.Env = "kvorum", []string{"PATH=" + os.Getenv("PATH")}
+		cmd.Args[0], cmd.Env = "kvorum", testenv.MinimalEnviron()
 		p := start(t, cmd)
 		if got := p.exit(); got != code || !strings.Contains(p.text(), text) {
 			t.Fatalf("%s: exit code %d and %q; want %d and %q", settings, got, p.text(), code, text)
