@@ -74,11 +74,13 @@ func (w *world) checkClientLeaks() {
 // allowance returns 0 for a resource that is compared exactly.
 func (w *world) allowance(resource string) int {
 	switch kind, _, _ := strings.Cut(resource, " of "); {
+	case strings.Contains(resource, detailMark):
+		return 0
 	case kind == "health monitors": // one for each endpoint with a pending call
 		return len(memberNames)
 	case (kind == "connections" || kind == "counted connections") && !w.Strict:
 		return 2
-	case kind == "goroutines" && !w.Strict && !strings.Contains(resource, detailMark):
+	case kind == "goroutines" && !w.Strict:
 		return 12
 	}
 	return 0
@@ -220,7 +222,11 @@ func (m *machine) stacksIn(all []stack) []stack {
 func (u usage) addProcess(m *machine, stacks []stack) {
 	owner := m.name
 	if p := m.live(); p != nil && !m.isExcused() {
-		u["connections of "+owner], u["abandoned connections of "+owner] = p.sockets.Connections()
+		dialed, abandoned := p.sockets.Connections()
+		u["connections of "+owner], u["abandoned connections of "+owner] = len(dialed), abandoned
+		for _, to := range dialed {
+			u[fmt.Sprint("connections of ", owner, detailMark, "use for ", to)]++
+		}
 	}
 	for _, s := range m.stacksIn(stacks) {
 		count := s.count

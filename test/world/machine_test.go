@@ -3,6 +3,7 @@ package world
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -109,7 +110,7 @@ type process struct {
 func (m *machine) start() *process {
 	p := &process{machine: m, sockets: m.Start(), exited: make(chan struct{}), label: fmt.Sprint(m.name, "/", m.starts.Add(1))}
 	p.service.p = p
-	ctx := socket.WithListen(resolve.WithNetwork(m.w.ctx, p.sockets.Dial), p.sockets.Listen)
+	ctx := socket.WithListen(resolve.WithNetwork(m.w.ctx, p.dial), p.sockets.Listen)
 	p.ctx, p.signal = context.WithCancelCause(ctx)
 	return p
 }
@@ -127,6 +128,13 @@ func (p *process) run(main func(*process) error) (err error) {
 // own calls a function, and attributes the goroutines that it starts to the process.
 func (p *process) own(f func()) {
 	pprof.Do(context.Background(), pprof.Labels(processLabel, p.label), func(context.Context) { f() })
+}
+
+// dial opens a connection, and attributes the calling goroutine to the process. A goroutine that a timer starts inherits no
+// label, so the goroutines that serve its connection would otherwise not be counted.
+func (p *process) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels(processLabel, p.label)))
+	return p.sockets.Dial(ctx, network, address)
 }
 
 // kill is SIGKILL. The goroutines of the process still have to return, but nobody hears from them again.

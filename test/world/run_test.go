@@ -29,7 +29,7 @@ var (
 	runsFlag    = flag.Int("runs", 0, "number of consecutive seeds; default: depends on the tier")
 	actionsFlag = flag.String("actions", "", "generate only these actions, separated by commas")
 	reduceFlag  = flag.Bool("reduce", true, "reduce the schedules that fail")
-	logFlag     = flag.Bool("log", false, "print the logs of all simulated processes")
+	logFlag     = flag.Bool("log", false, "print the logs of all simulated processes, and their goroutines after a failure")
 )
 
 // The seeds of the quick and the full tier. They are cheap for the actions that they have. A change of the generator

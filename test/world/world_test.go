@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"runtime/pprof"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -252,6 +253,9 @@ func (w *world) await(g guarantee, limit time.Duration, check func() error) {
 func (w *world) broken(g guarantee, err error) {
 	if err != nil {
 		w.logf("guarantee G%d is broken: %v", g, err)
+		if *logFlag {
+			must(pprof.Lookup("goroutine").WriteTo(os.Stdout, 1))
+		}
 		os.Exit(1)
 	}
 }

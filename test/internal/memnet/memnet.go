@@ -150,9 +150,9 @@ type Process struct {
 	killed bool
 }
 
-// Connections returns the numbers of open connections that the process has dialed, and of those, dialed or accepted,
-// that the other end has closed.
-func (p *Process) Connections() (dialed, abandoned int) {
+// Connections returns the destination of each open connection that the process has dialed, and the number of its
+// connections, dialed or accepted, that the other end has closed.
+func (p *Process) Connections() (dialed []netip.AddrPort, abandoned int) {
 	n := p.host.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -161,7 +161,7 @@ func (p *Process) Connections() (dialed, abandoned int) {
 			continue
 		}
 		if c.dialed {
-			dialed++
+			dialed = append(dialed, c.peer.addr)
 		}
 		if c.peer.err != nil {
 			abandoned++
