@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"testing"
 
@@ -17,6 +18,7 @@ func parseInPieces(t *testing.T, snapshot []byte, size int) string {
 	p := snapshotParser{
 		identity: func([]byte) error { return nil },
 		endFrame: func() error { return nil },
+		files:    recordedFiles{found: &found},
 		row: func(key, value []byte) {
 			if bytes.Compare(last, key) >= 0 {
 				t.Fatalf("row %x after %x", key, last)
@@ -33,11 +35,21 @@ func parseInPieces(t *testing.T, snapshot []byte, size int) string {
 	return fmt.Sprint(&found, p.checkEnded())
 }
 
-// anyFiles accepts every file.
-type anyFiles struct{ table.FileBatch }
+// recordedFiles accepts every file, and describes it.
+type recordedFiles struct {
+	table.FileBatch
+	found io.Writer
+}
 
-func (anyFiles) WriteFile([]byte) error { return nil }
-func (anyFiles) EndFile() error         { return nil }
+func (r recordedFiles) WriteFile(piece []byte) error {
+	_, err := fmt.Fprintf(r.found, "%x", piece)
+	return err
+}
+
+func (r recordedFiles) EndFile() error {
+	_, err := io.WriteString(r.found, ". ")
+	return err
+}
 
 func TestSnapshotParser_AcceptsOnlyWholeFiles(t *testing.T) {
 	const rowA, rowZ, piece, end = "\x01a\x00", "\x01z\x00", "\x00\x01.", "\x00\x00"
@@ -49,7 +61,7 @@ func TestSnapshotParser_AcceptsOnlyWholeFiles(t *testing.T) {
 		piece + rowZ + end:        errSnapshot,
 		rowZ + piece + end + rowA: errSnapshot,
 	} {
-		p := snapshotParser{number: 1, row: func(_, _ []byte) {}, endFrame: func() error { return nil }, files: anyFiles{}}
+		p := snapshotParser{number: 1, row: func(_, _ []byte) {}, endFrame: func() error { return nil }, files: recordedFiles{found: io.Discard}}
 		if err := errors.Join(p.parsePayload([]byte(rows)), p.parsePayload(nil)); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", rows, err, want)
 		}
@@ -70,6 +82,7 @@ func FuzzSnapshotParser(f *testing.F) {
 	rows := []byte{1, table.Meta, 2, 'a', 'b', 2, table.History, 1, 0}
 	f.Add(rows, uint8(0))
 	f.Add(framed(rows), uint8(6))
+	f.Add(slices.Concat(rows, []byte{0, 2, 'c', 'd', 0, 0}), uint8(2)) // with a file
 	f.Fuzz(func(t *testing.T, input []byte, size uint8) {
 		for _, snapshot := range [][]byte{input, framed(input)} {
 			whole, pieces := parseInPieces(t, snapshot, len(snapshot)+1), parseInPieces(t, snapshot, int(size)+1)

@@ -24,8 +24,8 @@ func (quiet) Infof(string, ...any)              {}
 func (quiet) Errorf(string, ...any)             {}
 func (quiet) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
-// write writes the rows with even numbers, and returns the name of their file.
-func write(t *testing.T, fs vfs.FS, indexBlock int) string {
+// write writes the rows with even numbers and some deletions, and returns the name of their file.
+func write(t testing.TB, fs vfs.FS, indexBlock int, deleted ...[]byte) string {
 	t.Helper()
 	o := &pebble.Options{FS: fs, Logger: quiet{}, DisableWAL: true, FormatMajorVersion: pebble.FormatValueSeparation}
 	o.Levels[0].BlockSize, o.Levels[0].IndexBlockSize = 512, indexBlock
@@ -39,8 +39,10 @@ func write(t *testing.T, fs vfs.FS, indexBlock int) string {
 			t.Fatal(err)
 		}
 	}
-	if err := db.Delete(key(rows), pebble.NoSync); err != nil {
-		t.Fatal(err)
+	for _, key := range deleted {
+		if err := db.Delete(key, pebble.NoSync); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if err := db.Flush(); err != nil {
 		t.Fatal(err)
@@ -55,7 +57,7 @@ func write(t *testing.T, fs vfs.FS, indexBlock int) string {
 func TestGet(t *testing.T) {
 	for _, indexBlock := range []int{256, 1 << 20} { // an index of two levels, and of one
 		fs := vfs.NewMem()
-		f, err := rowfile.Open(fs, write(t, fs, indexBlock))
+		f, err := rowfile.Open(fs, write(t, fs, indexBlock, key(rows)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +76,7 @@ func TestGet(t *testing.T) {
 
 func TestGet_DamagedBlock(t *testing.T) {
 	fs := vfs.NewMem()
-	name := write(t, fs, 1<<20)
+	name := write(t, fs, 1<<20, key(rows))
 	file, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
