@@ -6,10 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
 )
 
 // Error is the rejection of a request by a route.
@@ -85,6 +89,11 @@ func NeedsLogin(err error) bool {
 // Denied reports whether the store has rejected a call because of its user, for example one that is suspended.
 func Denied(err error) bool {
 	return NeedsLogin(err) || Is(err, rpctypes.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied
+}
+
+// IsAtWatcherQuota reports whether a response rejects a watcher because its user has too many. r may be nil.
+func IsAtWatcherQuota(r *pb.WatchResponse) bool {
+	return strings.HasSuffix(r.GetCancelReason(), fault.WatcherQuota.Text)
 }
 
 // StatusOf returns the code and the text with which an error is reported.

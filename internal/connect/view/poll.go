@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -240,7 +239,7 @@ func firstEvent(ctx context.Context, store coord.Store, key, end string, from in
 	}
 	for {
 		r, err := stream.Recv()
-		if strings.HasSuffix(r.GetCancelReason(), fault.WatcherQuota.Text) {
+		if coord.IsAtWatcherQuota(r) {
 			return 0, status.Error(codes.ResourceExhausted, fault.WatcherQuota.Text)
 		}
 		if err != nil || r.Canceled {

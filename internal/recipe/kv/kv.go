@@ -3,6 +3,7 @@ package kv
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -100,6 +101,10 @@ func Seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.
 // RetryPause is the time that Await waits after its watch has failed.
 const RetryPause = 100 * time.Millisecond
 
+// quotaPause is the longest such time if the user is at its quota of watchers. That state lasts, and affects all of its waiting
+// requests, so they read less often and not in step.
+const quotaPause = time.Second
+
 // awaitMax limits the time that Await trusts a watch. A watch stays silent if its member is cut off, or
 // if the store was restored to an earlier revision.
 const awaitMax = 5 * time.Second
@@ -112,16 +117,18 @@ func Await(
 ) {
 	ctx, cancel := context.WithTimeout(ctx, awaitMax)
 	defer cancel()
+	watching, endWatches := context.WithCancel(ctx)
+	defer endWatches()
 	stream, err := s.Watch.Watch(
-		metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
+		metadata.AppendToOutgoingContext(watching, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	for _, w := range watches {
 		w.StartRevision, w.Fragment = after+1, true
 		if err == nil {
 			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: w}})
 		}
 	}
+	var r *pb.WatchResponse
 	for err == nil {
-		var r *pb.WatchResponse
 		if r, err = stream.Recv(); r.GetCanceled() {
 			break
 		}
@@ -131,7 +138,12 @@ func Await(
 			}
 		}
 	}
-	pause.For(ctx, RetryPause)
+	endWatches() // the others would count against the quota during the pause
+	delay := RetryPause
+	if coord.IsAtWatcherQuota(r) {
+		delay = quotaPause - rand.N(quotaPause/2)
+	}
+	pause.For(ctx, delay)
 }
 
 // Changes returns a watch of the keys with a prefix, or of those changes that filters let pass.
