@@ -64,16 +64,15 @@ func (s releases) listFolders(r *request) (*release.Folders, error) {
 		if err != nil || len(list.Folders) == 0 {
 			return list, err
 		}
-		reports, err := r.reports()
+		failed, err := r.decodeReports(machines.DecodeFailed)
 		if err != nil {
 			return nil, err
 		}
-		failed := failedReports(*reports)
 		for i, f := range list.Folders {
 			overlaps := func(prefix string) bool {
 				return strings.HasPrefix(prefix, f.Folder) || strings.HasPrefix(f.Folder, prefix)
 			}
-			list.Folders[i].Failed = countMachines(failed, func(r machines.Report) bool { return slices.ContainsFunc(r.Prefixes, overlaps) })
+			list.Folders[i].Failed = countMachines(*failed, func(r machines.Report) bool { return slices.ContainsFunc(r.Prefixes, overlaps) })
 		}
 		return list, nil
 	})

@@ -51,10 +51,6 @@ func (r *reader) decodeReports(decode func([]*mvccpb.KeyValue) []machines.Report
 	return &all, nil
 }
 
-func failedReports(all []machines.Report) []machines.Report {
-	return slices.DeleteFunc(all, func(r machines.Report) bool { return r.Error == "" })
-}
-
 // countMachines counts the machines that have a report which matches. A machine may have several.
 func countMachines(reports []machines.Report, matches func(machines.Report) bool) int {
 	names := map[string]bool{}

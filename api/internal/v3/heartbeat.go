@@ -14,10 +14,11 @@ import (
 // heartbeat executes a heartbeat; see docs/decisions/0032-heartbeat.md. It returns no errors: after a response that confirms
 // nothing, the client makes ordinary calls, whose errors are reported, counted and audited.
 func (s *server) heartbeat(ctx context.Context, r *heartbeatpb.Request) *heartbeatpb.Response {
-	if !r.Periodic {
+	clients := s.fleet.clients()
+	if !r.Periodic || !clients.IsLarge() {
 		return s.tryHeartbeat(ctx, r)
 	}
-	deadline := time.Now().Add(s.fleet.clients().Lateness())
+	deadline := time.Now().Add(clients.Lateness())
 	s.fleet.gather(ctx)
 	response := s.tryHeartbeat(ctx, r)
 	if !response.Declined || !s.backend.Status().CutOff || !time.Now().Before(deadline) {
