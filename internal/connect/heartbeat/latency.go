@@ -85,8 +85,9 @@ const (
 
 // Defer delays work that all machines of a large fleet have after the same event, until the member has time for it or ctx ends.
 //
-// Heartbeats are slow only once a member is saturated, and a garbage collection then stalls it for long enough to cause an
-// election. So the first delay grows with the cost, which keeps the whole fleet at the rate of pace.Clients.Spacing.
+// Heartbeats are slow only once a member is saturated, and it may then stall for long enough to cause an election. So the
+// first delay grows with the cost and the fleet, up to DelayMax. Below that limit, the fleet keeps the rate of
+// pace.Clients.Spacing.
 func (b *Budget) Defer(ctx context.Context, cost Cost) {
 	spacing := b.Clients().Spacing()
 	if spacing == 0 || b.hasTurn() {

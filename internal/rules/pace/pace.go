@@ -45,8 +45,8 @@ func (n Clients) excess() time.Duration {
 // Slack returns how much longer than in a small fleet an idle client waits for a sign that its member works.
 func (n Clients) Slack() time.Duration { return min(n.excess()*slackPerClient, slackMax) }
 
-// Stall returns how much longer than Slack a working member may be silent. Collecting its garbage, and sending one event to all
-// clients, both take time in proportion to the fleet. If the clients left it for that, their move would overload all members.
+// Stall returns how much longer than Slack a working member may be silent. Some of its work, such as sending one event to
+// all clients, takes time in proportion to the fleet. If the clients left it for that, their move would overload all members.
 func (n Clients) Stall() time.Duration {
 	return min(max(n.excess()-Clients(stallClients).excess(), 0)*stallPerClient, stallMax)
 }
