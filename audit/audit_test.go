@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/kvorum/kvorum/metric"
@@ -136,7 +137,9 @@ func TestLog_CompletesCutLine(t *testing.T) {
 
 // While the file cannot be written, lines wait. Those that are too many are lost, which the
 // file, the metric and the server's log say.
-func TestLog_FileError(t *testing.T) {
+func TestLog_FileError(t *testing.T) { synctest.Test(t, testFileError) }
+
+func testFileError(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dir")
 	path := filepath.Join(dir, "audit.log")
 	if err := os.Mkdir(dir, 0o700); err != nil {

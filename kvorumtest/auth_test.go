@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -18,6 +19,7 @@ import (
 // does its end. A token of one member is valid at the others, also after a restart. Health
 // checks and the end of leases need no user.
 func TestAuth_AllMembersJudgeAlike(t *testing.T) {
+	testenv.Parallel(t)
 	c := kvorumtest.Start(t, 3, "--bcrypt-cost=4")
 	ctx := within(t, testTimeout)
 	must := func(err error) {

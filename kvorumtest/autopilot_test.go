@@ -12,12 +12,14 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A spare is also a read replica: any client may send it serializable gets, but nothing else.
 func TestSpare_AnswersSerializableGets(t *testing.T) {
+	testenv.Parallel(t)
 	c := kvorumtest.Start(t, 1)
 	spare, err := kvorum.Start(context.Background(), kvorum.Config{
 		Name: "spare", DataDir: t.TempDir(), Join: c.Endpoints(), Flags: []string{"--spare=24h", "--unsafe-no-fsync"},
@@ -51,6 +53,7 @@ func TestSpare_AnswersSerializableGets(t *testing.T) {
 
 // After a compaction has made space, writes are accepted without "alarm disarm".
 func TestAlarm_EndsWithItsCause(t *testing.T) {
+	testenv.Parallel(t)
 	c := kvorumtest.Start(t, 1, "--quota-backend-bytes=1MiB")
 	value := strings.Repeat("x", 10_000)
 	alarmed := func() bool {

@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/leak"
 )
@@ -65,6 +66,7 @@ func TestRestart_KeepsDataAndEndpoints(t *testing.T) {
 // A partitioned leader cannot write, while the majority elects another one. After Heal it
 // follows that one and has lost nothing.
 func TestPartition(t *testing.T) {
+	testenv.Parallel(t)
 	c := kvorumtest.Start(t, 3)
 	put(t, c.Client(), "1")
 	old := c.Leader()
@@ -89,6 +91,7 @@ func TestPartition(t *testing.T) {
 }
 
 func TestStart_SeveralClusters(t *testing.T) {
+	testenv.Parallel(t)
 	var g sync.WaitGroup
 	for _, value := range []string{"1", "2"} {
 		c := kvorumtest.Start(t, 2)

@@ -113,6 +113,7 @@ func TestArchiver_LeaderEndsDuringUpload(t *testing.T) {
 }
 
 func TestArchiver_DeletesOldBackups(t *testing.T) {
+	testenv.Parallel(t)
 	dir := t.TempDir()
 	s, err := kvorum.Start(t.Context(), kvorum.Config{Flags: []string{"--backup-to=" + dir, "--backup-interval=1s", "--backup-keep=1"}})
 	must(t, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/archiver"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/wait"
@@ -34,6 +35,7 @@ func newLeader(t *testing.T, revision state.Revision) leader {
 
 // Once the time of a backup has come that was in the future, it would be taken for the newest one.
 func TestArchiver_ReplacesABackupOfAClockThatWasAhead(t *testing.T) {
+	testenv.Parallel(t)
 	a := open(t, t.TempDir())
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

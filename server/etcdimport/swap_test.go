@@ -20,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/etcdimport"
@@ -160,6 +161,7 @@ func (c *storedCluster) mustAnswerEtcd(cluster, member uint64, code int) {
 }
 
 func TestSwap(t *testing.T) {
+	testenv.Parallel(t)
 	c := &storedCluster{t: t, dir: etcdimport.UnpackCluster(t)}
 	stopEtcd := c.fakeEtcd()
 
@@ -201,6 +203,7 @@ func TestSwap(t *testing.T) {
 }
 
 func TestSwap_ContinuesAStoredTakeover(t *testing.T) {
+	testenv.Parallel(t)
 	for commit, hasPosition := range map[string]bool{
 		"f27ee17": false, // fences, a vote, and committed files that are not in place yet
 		"a5f5363": true,  // a candidacy with its staged files, whose history has etcd's position as its parent
