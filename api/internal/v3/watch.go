@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/format/wire"
@@ -176,7 +176,7 @@ type watchSender struct {
 	stream     watchStream
 	heartbeats *streamHeartbeats // nil unless the client has asked for them
 
-	mu sync.Mutex // held while sending, because the receiving goroutine responds to heartbeats
+	mu longlock.Mutex // held while sending, because the receiving goroutine responds to heartbeats
 
 	responses rpc.Messages
 	response  pb.WatchResponse // without its events; reused
