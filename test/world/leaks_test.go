@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
@@ -284,8 +285,12 @@ func (w *world) countTraffic(ctx context.Context, state string, limit int, appli
 	}
 }
 
+// checkIdleTraffic omits the proxy while it still pauses watchers. With a small queue, they catch up long after the load.
 func (w *world) checkIdleTraffic() {
-	w.countTraffic(w.ctx, "idle", idlePacketsMax, func(m *machine) bool { return !m.isExcused() })
+	pauses := knob.ProxyQueue.Reached()
+	w.countTraffic(w.ctx, "idle", idlePacketsMax, func(m *machine) bool {
+		return !m.isExcused() && (m.name != proxyName || knob.ProxyQueue.Reached() == pauses)
+	})
 }
 
 // monitorTraffic checks the clients whose requests cannot succeed, until ctx ends.

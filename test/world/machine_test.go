@@ -209,6 +209,10 @@ func (p *process) connect(user string) *client.Client {
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
 	}
+	if p.route() == p.w.machines[balancerName] && p.w.has(withHTTP2Balancer) {
+		// Calls fail at once there. At its default rate, the repetitions of etcd's library would hide the client's own traffic.
+		cfg.BackoffWaitBetween = 250 * time.Millisecond
+	}
 	if p.usesTLS() {
 		must(p.w.tlsFiles().Apply(&cfg))
 	}

@@ -77,8 +77,12 @@ func (s *service) load(next settings) error {
 	case fatalRelease:
 		s.stopped.Store(true)
 	case crashingRelease:
+		life := 2 * time.Second
+		if findsFiles { // sync dies with its service, so it can only restore the files if it has time to load them
+			life += 500 * w.latency()
+		}
 		w.running.Go(func() {
-			if pause.For(p.ctx, 2*time.Second) && s.loaded.Load().version() == next.version() {
+			if pause.For(p.ctx, life) && s.loaded.Load().version() == next.version() {
 				p.kill()
 			}
 		})
