@@ -43,7 +43,11 @@ func (w *world) measureServers(names ...string) (usage, error) {
 		if err != nil {
 			return nil, err
 		}
-		u["counted connections of "+m.name] = metrics["kvorum_connections"]
+		accepted := "counted connections of "
+		if m.isMember() { // after a partition, a member may open a connection for another one, so only the sum is constant
+			accepted = "connections of "
+		}
+		u[accepted+m.name] += metrics["kvorum_connections"]
 		u["watchers of "+m.name] = metrics[memberWatchers] + metrics[proxyWatchers]
 		role := m.name
 		if m.isMember() {
