@@ -11,9 +11,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/outage"
+	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -42,6 +44,8 @@ type syncer struct {
 
 	outage         outage.Causes
 	wasRejected    bool              // that failure concerned the user
+	lacksWatcher   bool              // the last failure was the user's quota of watchers
+	warnedOfQuota  time.Time         // when that was last logged
 	reportProblems map[string]string // the last problem of each report, by target
 }
 
@@ -106,10 +110,20 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 	return s.result()
 }
 
+// quotaWarningInterval is the time between two warnings that the user is at its quota of watchers.
+const quotaWarningInterval = 10 * time.Minute
+
 // failed logs a failure of the cluster, and returns an error that would recur.
 func (s *syncer) failed(err error) error {
 	if s.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
+	}
+	if s.lacksWatcher = coord.Is(err, fault.WatcherQuota); s.lacksWatcher {
+		if time.Since(s.warnedOfQuota) > quotaWarningInterval {
+			s.warnedOfQuota = time.Now()
+			s.logf("%s. Until then, changes arrive up to %v late.", fault.WatcherQuota.Text, view.QuotaDelayMax)
+		}
+		return nil
 	}
 	s.wasRejected = coord.Denied(err)
 	if s.outage.Add(err) {
@@ -123,7 +137,9 @@ func (s *syncer) failed(err error) error {
 }
 
 func (s *syncer) recovered(revision int64) {
-	s.outage.End()
+	if !s.outage.End() && s.lacksWatcher { // the members have responded all the time
+		return
+	}
 	if s.wasRejected {
 		s.logf("The cluster accepts the user again, at revision %d.", revision)
 		return

@@ -34,6 +34,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -52,6 +53,9 @@ const (
 
 	pageBytes = 4 << 20
 )
+
+// QuotaDelayMax is the longest pause between two reloads of a range whose user is at its quota of watchers.
+const QuotaDelayMax = 10 * time.Second
 
 // Update is a change of the copy.
 type Update struct {
@@ -133,7 +137,8 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		o.Current = func(time.Time) {}
 	}
 	ctx = failover.Background(ctx)
-	var retry pause.Backoff
+	var afterFailure pause.Backoff
+	atQuota := pause.Backoff{Min: time.Second, Max: QuotaDelayMax}
 	for at := new(position); ; {
 		err := session(ctx, store, o, at)
 		if s := (stop{}); errors.As(err, &s) {
@@ -153,6 +158,12 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 			}
 		case coord.Is(err, rpctypes.ErrPermissionDenied):
 			return err
+		}
+		// At the quota, each session reads all keys before it fails, and that may go on for days. One key costs little, and
+		// the holder of a lock must notice its deletion soon.
+		retry := &afterFailure
+		if o.End != "" && coord.Is(err, fault.WatcherQuota) {
+			retry = &atQuota
 		}
 		if !retry.Wait(ctx) || !store.Budget.Wait(ctx, heartbeat.DelayMax) {
 			return ctx.Err()

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -25,6 +26,7 @@ type hidingProxy struct {
 	header    *pb.ResponseHeader
 	lineageID lineage.ID
 	stuck     bool // the watch reports no progress
+	atQuota   bool // watchers are rejected
 
 	probeReason string          // see resume.Ordering
 	keys        map[int64]int64 // the number of keys at a revision
@@ -67,6 +69,8 @@ func (w hidingWatch) SendMsg(m any) error {
 	switch create := m.(*pb.WatchRequest).GetCreateRequest(); {
 	case create.GetStartRevision() < 0:
 		r.Created, r.Canceled, r.CancelReason = true, true, w.proxy.probeReason
+	case create != nil && w.proxy.atQuota:
+		r.Created, r.Canceled, r.CancelReason = true, true, fault.WatcherQuota.Text
 	case create != nil:
 		r.Created, r.WatchId = true, 0
 	case w.proxy.stuck:
@@ -128,6 +132,27 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 			})
 			if resets != tt.resets || failures != tt.failures || revision != p.header.Revision {
 				t.Errorf("%s: %d resets and %d failures, at revision %d", name, resets, failures, revision)
+			}
+		})
+	}
+}
+
+func TestFollow_ReloadsARangeRarelyAtTheQuotaOfWatchers(t *testing.T) {
+	for end, want := range map[string]struct{ least, most int }{"l": {12, 20}, "": {240, 330}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &hidingProxy{header: &pb.ResponseHeader{Revision: 10}, probeReason: rpctypes.ErrCompacted.Error(), atQuota: true}
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			resets, last := 0, time.Now()
+			_ = Follow(ctx, coord.NewStore(p), Options{Key: "k", End: end, Apply: func(Update) error {
+				if gap := time.Since(last); gap > QuotaDelayMax {
+					t.Errorf("the copy was not renewed for %v", gap)
+				}
+				resets, last = resets+1, time.Now()
+				return nil
+			}})
+			if resets < want.least || resets > want.most {
+				t.Errorf("end %q: %d reloads in two minutes, want %v", end, resets, want)
 			}
 		})
 	}
