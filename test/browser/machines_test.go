@@ -30,7 +30,7 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 			}
 		})
 	}
-	p.sees("1 of 2 configurations current.")
+	p.sees("1 of 2 configurations current. 1 failed.")
 	p.sees("unexpected <b>")
 	p.await("the page to fit the window", "document.documentElement.scrollWidth <= innerWidth")
 	p.click("Review and undo")

@@ -32,7 +32,10 @@ export function Machines() {
   if (!value) return <Unavailable name="Machines" subject="the reports of machines" error={error} />;
   /** @type {Report[]} */
   const all = Object.keys(levels).flatMap(status => value.machines.filter(m => m.status === status));
-  const current = all.filter(m => m.status === 'current').length;
+  const having = (/** @type {string} */ status) => all.filter(m => m.status === status).length;
+  const others = Object.keys(levels)
+    .filter(status => status !== 'current' && having(status) > 0)
+    .map(status => ` ${number(having(status))} ${status}.`);
   if (!all.length) {
     return (
       <>
@@ -48,7 +51,7 @@ export function Machines() {
     <>
       <Title
         name={count(new Set(all.map(m => m.machine)).size, 'machine')}
-        text={`${number(current)} of ${count(all.length, 'configuration')} current.`}
+        text={`${number(having('current'))} of ${count(all.length, 'configuration')} current.${others.join('')}`}
       />
       {error && <Failure error={error} />}
       <div class="scroll" tabindex={0} role="region" aria-label="Machines">

@@ -34,6 +34,7 @@ The revision is the last one that the machine has written and reloaded. The stat
   drained   "apply --wait" ignores it
   unknown   you lack the permission to read its keys
 
+A long list is followed by the number of machines with each status, on standard error.
 A warning names the machines whose name several processes use. With -w json, these have "shared".
 To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 		Example: `
@@ -73,6 +74,7 @@ To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 					}
 					rows = append(rows, row)
 				}
+				defer fmt.Fprint(cmd.ErrOrStderr(), folders.SummaryOf(all.Machines)) // last, where a terminal still shows it
 				return a.Print(cmd, printer.Tabular(all, header, rows))
 			}, cli.NoDeadline, cli.Needs(rights.Read(subject)))
 		},
