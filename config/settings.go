@@ -165,7 +165,7 @@ func settings(s *Server) []group {
 			{name: "join-token", own: true, value: text(&s.JoinToken), secret: true,
 				help: "Token printed by kvorum join-token on a member. With it, this member can join a cluster that issues its own certificates, and gets its certificate from it."},
 			{name: "authority-file", own: true, value: text(&s.AuthorityFile),
-				help: "File with the CA of a cluster that issues its own certificates, written by kvorum cert authority. With it, members can bootstrap such a cluster together and need no token to join. Used only while there is no data."},
+				help: "File with the CA of a cluster that issues its own certificates, written by kvorum cert authority. With it, members can bootstrap such a cluster together and need no token to join. It does not replace the CA of a member that has data."},
 			{name: "host", own: true, value: text(&s.Host),
 				help: "Address of this machine at which other machines reach it. The member listens there for members and clients, both with TLS, and for local clients without TLS, unless listen-peer-urls or listen-client-urls are set."},
 			{name: "discovery-token", value: text(&s.Discovery.Token), keys: discovery("token"),
