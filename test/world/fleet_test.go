@@ -64,6 +64,7 @@ type polled struct {
 }
 
 func (w *world) runPoller(process *process) error {
+	process.hasKeys.Store(false) // its first poll has no version, so it receives even the empty folder of a lost store
 	transport := &http.Transport{DialContext: process.sockets.Dial}
 	defer transport.CloseIdleConnections()
 	p := &poller{process: process, client: &http.Client{Transport: transport}, password: w.passwordOf(shopUser), token: rand.Text()}

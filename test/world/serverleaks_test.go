@@ -150,10 +150,14 @@ func (w *world) checkOrphans() {
 // workers and long polls share watchers if they happen to use the same server.
 func (w *world) findOrphans() error {
 	atMembers, atProxy, stacks := -1, 0, readStacks() // one watcher records the history
+	waiting, served := map[string]int{}, map[string]int{}
 	for _, m := range w.machines {
 		for _, s := range m.stacksIn(stacks) {
 			for _, function := range s.functions {
 				held := s.count * watchersOf[function]
+				if held > 0 {
+					waiting[m.name] += held
+				}
 				atMembers -= held
 				if m.name == proxyName || m.route() == w.machines[proxyName] {
 					atProxy -= held
@@ -168,9 +172,11 @@ func (w *world) findOrphans() error {
 		}
 		atMembers += metrics[memberWatchers]
 		atProxy += metrics[proxyWatchers]
+		served[m.name] = metrics[memberWatchers] + metrics[proxyWatchers]
 	}
 	if atMembers > 0 || atProxy > 0 {
-		return fmt.Errorf("nobody waits for %d watchers at the members, and for %d at the proxy", max(0, atMembers), max(0, atProxy))
+		return fmt.Errorf("%d watchers at the members and %d at the proxy have no client: the servers have %v, and the clients wait for %v",
+			max(0, atMembers), max(0, atProxy), served, waiting)
 	}
 	return nil
 }
