@@ -33,21 +33,42 @@ func newWatcher(c *Conn) *watcher {
 	return w
 }
 
+// Watch returns once the server has confirmed the watcher, or ctx has ended.
+//
+// The library forgets a watcher whose context ends before the confirmation, and does not cancel it at the server until it
+// has an event. So the library's context ends only after the confirmation.
 func (w *watcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
-	ctx, cancel := context.WithCancel(ctx)
-	from, to := w.Watcher.Watch(ctx, key, o...), make(chan clientv3.WatchResponse, 1)
+	to, confirmed := make(chan clientv3.WatchResponse, 1), make(chan struct{})
+	started := ctx.Err() == nil && w.start(func() {
+		defer close(to)
+		detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		from := w.Watcher.Watch(detached, key, o...)
+		close(confirmed)
+		defer context.AfterFunc(ctx, cancel)()
+		w.relay(ctx, from, to)
+	})
+	if started {
+		select {
+		case <-confirmed:
+			return to
+		case <-ctx.Done():
+		}
+	}
+	closed := make(chan clientv3.WatchResponse)
+	close(closed)
+	return closed
+}
+
+// start runs a function on a goroutine for which Close waits. It fails after Close.
+func (w *watcher) start(run func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.open.Err() != nil {
-		cancel()
-		return from
+		return false
 	}
-	w.running.Go(func() {
-		defer close(to)
-		defer cancel()
-		w.relay(ctx, from, to)
-	})
-	return to
+	w.running.Go(run)
+	return true
 }
 
 // relay passes on the responses of a watch until it is canceled.
