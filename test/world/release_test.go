@@ -42,8 +42,11 @@ type service struct {
 }
 
 // machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
-// as a restarted process would.
+// as a restarted process would. The clone of an agent reports another target than sync, so it is a further program of that machine.
 func (s *service) machine() string {
+	if strings.HasPrefix(s.original, "agent") {
+		return s.original
+	}
 	if w := s.p.w; s.original != "" && (!w.isCalmSince(s.started-recentTime) || w.machines[s.original].isExcused()) {
 		return s.original
 	}
