@@ -407,9 +407,9 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 			mux.Handle(path, session(a.options.Tracer.Handler(h)))
 		}
 	}
-	closing := a.gate.Admission.CloseIfSuperseded
+	guarded := func(next http.Handler) http.Handler { return a.gate.Admission.CloseIfSuperseded(a.rejectForeign(next)) }
 	if a.options.NoV2 {
-		return closing(a.gate.Auth.DropOutdatedCertificates(mux)), nil, nil
+		return guarded(a.gate.Auth.DropOutdatedCertificates(mux)), nil, nil
 	}
 	tree := v2.New(v2.Options{
 		Members:   v3.NewCluster(a.services(), a.gate, a.backend),
@@ -420,9 +420,9 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	}, a.gate, a.backend)
 	if a.options.CertificateUsers {
 		// Plain requests do not show their certificate.
-		return closing(a.gate.Auth.DropOutdatedCertificates(tree.Guard(mux))), nil, nil
+		return guarded(a.gate.Auth.DropOutdatedCertificates(tree.Guard(mux))), nil, nil
 	}
-	return closing(tree.Guard(mux)), tree, nil
+	return guarded(tree.Guard(mux)), tree, nil
 }
 
 // admitText waits until the response to a request may be converted to JSON.

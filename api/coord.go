@@ -48,7 +48,7 @@ func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
 		},
 		UrgentFailed: a.calls.RenewalFailed,
 	}
-	return a.rejectForeign(a.console.Session(served.Handler()))
+	return a.console.Session(served.Handler())
 }
 
 // rejectForeign rejects the requests that are meant for another cluster.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"path"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 )
 
 // verdict is the result of parsing the beginning of a request.
@@ -95,6 +97,8 @@ func parse(b []byte, r *Request, takes func(path string) bool) (v verdict, size 
 		case "transfer-encoding", "expect", "upgrade", "trailer", "te", "http2-settings", "authorization",
 			"origin", "sec-fetch-site": // for net/http, which checks web pages
 			return unsupported, 0
+		case owncluster.Header: // the request may be meant for another cluster
+			return unsupported, 0
 		}
 	}
 	if hosts != 1 {
@@ -110,7 +114,7 @@ func parse(b []byte, r *Request, takes func(path string) bool) (v verdict, size 
 }
 
 // longestName is the length of the longest field name that matters.
-const longestName = len("transfer-encoding")
+const longestName = len(owncluster.Header)
 
 // cutLine cuts off a line that ends with CR and LF. If there is none, it returns b.
 func cutLine(b []byte) (line, rest []byte, ok bool) {
