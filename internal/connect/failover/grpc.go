@@ -133,7 +133,13 @@ func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 			continue
 		}
 		if c.pin.endpoint != nil {
+			if errors.Is(err, ErrLearner) && !p.options.Proxy {
+				err = errLearnerUnavailable
+			}
 			return c, report, err
+		}
+		if p.options.Proxy && e == nil && errors.Is(err, ErrUnavailable) && !c.repeatsWrite() {
+			holdRejected(ctx) // only excluded endpoints are connected
 		}
 		if errors.Is(err, errForeign) {
 			err = ErrUnavailable // callers know that this one was not executed

@@ -24,6 +24,10 @@ var ErrAbandoned = status.Error(codes.Unavailable, "the member has stopped respo
 // disk is a learner for a while, at an address that clients already use.
 var ErrLearner = statusOf(fault.LearnerUnsupported)
 
+// errLearnerUnavailable is ErrLearner with another code. Streams resume after it, and etcd's client library does not recognize
+// it. That library would repeat a probe at the same learner a hundred times.
+var errLearnerUnavailable = status.Error(codes.Unavailable, fault.LearnerUnsupported.Text)
+
 // Moved reports whether a stream has ended only because it belongs at another endpoint. It may be reopened at once.
 func Moved(err error) bool { return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrAbandoned) }
 

@@ -8,8 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -109,7 +107,7 @@ func (s *stream) RecvMsg(m any) error {
 			return ErrUnavailable
 		}
 		if s.resumes() && errors.Is(err, ErrLearner) && s.leaveLearner() {
-			return status.Error(codes.Unavailable, fault.LearnerUnsupported.Text) // callers resume after this code
+			return errLearnerUnavailable
 		}
 		if err = s.restart(causeOf(s.call.ctx, err)); err != nil {
 			return err

@@ -117,12 +117,14 @@ func (p *Pool) rejectedAsForeign(ctx context.Context, c *call, attempts int) (ag
 	}
 	p.mu.Unlock()
 	if isLastResort {
-		// No better endpoint was available. A member of the pool's own cluster would hold the call during an outage, but this
-		// one rejects it at once, and etcd's client library repeats it about a hundred times a second.
-		pause.For(ctx, pause.BackoffMax)
+		holdRejected(ctx)
 	}
 	return again
 }
+
+// holdRejected delays the failure of a call for which only foreign members are available. The pool's own cluster would hold the
+// call during an outage. If it failed at once, etcd's client library would repeat it up to a hundred times a second.
+func holdRejected(ctx context.Context) { pause.For(ctx, pause.BackoffMax) }
 
 // startSurveyLocked starts a survey, unless one is running or recent.
 func (p *Pool) startSurveyLocked() {
