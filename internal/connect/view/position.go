@@ -28,6 +28,10 @@ func (p *position) isReplacedBy(now lineage.Position) bool {
 func (p *position) restart(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
 	began := time.Now()
 	kvs, header, err := Read(ctx, store, o.Key, o.End, o.timeoutAt(store))
+	if err == nil && len(kvs) == 0 && o.End != "" && !lineageID.IsZero() {
+		// The read may have waited until an empty store replaced this one. With the former ID, it would look like a deletion.
+		err = confirmLineage(ctx, store, o, lineageID)
+	}
 	if err != nil {
 		return err
 	}
@@ -40,6 +44,15 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, li
 	o.Current(began)
 	*p = position{Position: now}
 	return nil
+}
+
+// confirmLineage returns ErrReplaced unless the store still has a history ID.
+func confirmLineage(ctx context.Context, store coord.Store, o Options, expected lineage.ID) error {
+	now, err := lineageOf(ctx, store, o.timeoutAt(store))
+	if err == nil && now != expected {
+		return ErrReplaced
+	}
+	return err
 }
 
 // resume keeps the position if it is valid in the store, and otherwise calls Options.Load.

@@ -217,7 +217,7 @@ func read(
 
 // session makes the copy valid, and follows the changes until something fails. It advances at.
 func session(ctx context.Context, store coord.Store, o Options, at *position) error {
-	// Read the history ID before the keys: a restore between the two then only causes a redundant reload.
+	// Read the history ID before the keys, so that a probe notices a restore between the two.
 	var lineageID lineage.ID
 	err := store.Budget.Admit(ctx, func() (err error) {
 		lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"slices"
@@ -28,6 +29,8 @@ type hidingProxy struct {
 	stuck     bool // the watch reports no progress
 	atQuota   bool // watchers are rejected
 
+	replacement lineage.ID // if not zero, it becomes lineageID during the next read
+
 	probeReason string          // see resume.Ordering
 	keys        map[int64]int64 // the number of keys at a revision
 
@@ -39,6 +42,7 @@ func (p *hidingProxy) Invoke(_ context.Context, _ string, in, out any, _ ...grpc
 	defer p.mu.Unlock()
 	switch r := out.(type) {
 	case *pb.RangeResponse:
+		p.lineageID = cmp.Or(p.replacement, p.lineageID)
 		r.Header, r.Count = proto.CloneOf(p.header), p.keys[in.(*pb.RangeRequest).Revision]
 	case *pb.StatusResponse:
 		lineage.AddToStatus(r, lineage.Lineage{ID: p.lineageID, Origin: lineage.Restored})
@@ -135,6 +139,20 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFollow_DoesNotAttributeAnEmptyRangeToALostStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &hidingProxy{header: &pb.ResponseHeader{Revision: 10}, lineageID: lineage.ID{1}, replacement: lineage.ID{2}}
+		var first Update
+		_ = Follow(t.Context(), coord.NewStore(p), Options{Key: "k", End: "l", Apply: func(u Update) error {
+			first = u
+			return io.EOF
+		}})
+		if first.Lineage != p.replacement {
+			t.Errorf("the keys have the history ID %v, but were read from %v", first.Lineage, p.replacement)
+		}
+	})
 }
 
 func TestFollow_ReloadsARangeRarelyAtTheQuotaOfWatchers(t *testing.T) {
