@@ -235,23 +235,35 @@ func (c *contender) checkLimit(ctx context.Context) error {
 const fresh = 100 * time.Millisecond
 
 // step renews the lease, creates the entry if necessary, and returns the keys ahead of it.
+//
+// Each call has its own timeout. With a common one, a slow client could keep renewing its entry without ever seeing that it
+// holds the lock, and so block all others.
 func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err error) {
+	if time.Since(c.grant.Renewed) > fresh {
+		err = c.limited(ctx, c.renew)
+	}
+	if err == nil && c.grant.Token == 0 {
+		err = c.limited(ctx, c.enter)
+	}
+	if err != nil {
+		return nil, err
+	}
+	err = c.limited(ctx, func(ctx context.Context) (err error) {
+		ahead, err = c.ahead(ctx)
+		return err
+	})
+	return ahead, err
+}
+
+// limited makes one call of a step, with a timeout.
+func (c *contender) limited(ctx context.Context, call func(context.Context) error) error {
 	timeout := c.Timeout
 	if c.Wait > 0 {
 		timeout = min(timeout, c.grant.TTL/3) // leaves time to renew the lease at another member
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if time.Since(c.grant.Renewed) > fresh {
-		err = c.renew(ctx)
-	}
-	if err == nil && c.grant.Token == 0 {
-		err = c.enter(ctx)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return c.ahead(ctx)
+	return call(ctx)
 }
 
 func (c *contender) wait(ctx context.Context) error {
@@ -284,7 +296,9 @@ func (c *contender) wait(ctx context.Context) error {
 			}
 			reported = true
 		}
-		c.awaitDeletion(ctx, ahead, min(left, c.grant.TTL/3)) // the next turn renews the lease
+		if untilRenewal := c.grant.TTL/3 - time.Since(c.grant.Renewed); untilRenewal > 0 {
+			c.awaitDeletion(ctx, ahead, min(left, untilRenewal))
+		}
 	}
 }
 
