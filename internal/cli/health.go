@@ -52,6 +52,7 @@ func ReadHealth(ctx context.Context, endpoint string, config *tls.Config, serial
 		return resolve.NewDialer(ctx).Dial(ctx, resolve.DirectFirst, network, address, 0)
 	}
 	transport := &http.Transport{DialContext: dial, TLSClientConfig: config, DisableKeepAlives: true}
+	defer transport.CloseIdleConnections() // also ends a dial or handshake, which would outlast ctx
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return h, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -98,4 +99,40 @@ func TestMonitor_NeedsConsecutiveResults(t *testing.T) {
 			t.Errorf("reported %q, want %q", got, want)
 		}
 	})
+}
+
+func TestParse_LeavesNoConnectionAtAFrozenServer(t *testing.T) {
+	for _, scheme := range []string{"http", "https", "grpc", "grpcs"} {
+		t.Run(scheme, func(t *testing.T) {
+			l, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			c, err := Parse(scheme+"://"+l.Addr().String(), Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			result := make(chan error, 1)
+			go func() { result <- c.Run(ctx) }()
+			conn, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
+			if _, err := conn.Read(make([]byte, 1)); err != nil {
+				t.Fatal(err)
+			}
+			cancel()
+			if _, err := io.Copy(io.Discard, conn); err != nil {
+				t.Errorf("the connection outlasts the check: %v", err)
+			}
+			if <-result == nil {
+				t.Error("the check has passed")
+			}
+		})
+	}
 }

@@ -56,6 +56,7 @@ func (c *httpCheck) run(ctx context.Context) error {
 		Transport:     &http.Transport{TLSClientConfig: c.tlsConfig(), DisableKeepAlives: true},
 		CheckRedirect: c.redirect,
 	}
+	defer client.CloseIdleConnections() // also ends a dial or handshake, which would outlast ctx
 	response, err := client.Do(request)
 	if err != nil {
 		return cause(err)
