@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/base/longlock"
 )
 
 // loginStream is a stream of a caller with a password.
@@ -28,7 +30,7 @@ type loginStream struct {
 
 	// sending orders requests, including those that are repeated. RecvMsg locks it only to open the stream again,
 	// because a request may block until responses are received.
-	sending sync.Mutex
+	sending longlock.Mutex
 	closed  bool // CloseSend was called; protected by sending
 
 	mu struct {
