@@ -209,7 +209,8 @@ sim: ## simulated clusters with injected faults, one per seed: make sim SEED=1 R
 	$(GO) test ./test/sim -count=1 -timeout 0 -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 world: ## the whole product on virtual time, under bursts of faults: make world SEED=1 RUNS=100
-	$(CAMPAIGN) ./test/world -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
+	@mkdir -p bin
+	$(CAMPAIGN) -artifacts -outputdir $(CURDIR)/bin ./test/world -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 mutants: ## deliberate bugs, which the general tests must find: make mutants MUTANTS=lease
 	$(CAMPAIGN) ./test/mutants -run '^TestMutants$$/($(MUTANTS))' -v

@@ -75,7 +75,7 @@ func (b *balancer) choose() string {
 func (b *balancer) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, balancerCheckInterval)
 	defer cancel()
-	return b.sockets.Dial(ctx, network, address)
+	return b.process.dial(ctx, network, address)
 }
 
 func (b *balancer) forwardConnection(client net.Conn) {

@@ -35,7 +35,8 @@
 //
 // When a run fails, the test removes steps while the same guarantee still breaks, and prints the result. Save it in
 // testdata to make it a regression test. A seed repeats the schedule, but not the order of goroutines, so a failure may
-// need several attempts. Package sim replays consensus and storage exactly.
+// need several attempts. "make world" therefore keeps the log of each failed run in bin/_artifacts.
+// Package sim replays consensus and storage exactly.
 //
 //	make world SEED=17 RUNS=1                                          one seed
 //	KVORUM_TIER=full go test ./test/world -run TestSaved/NAME -v -log  a saved schedule, with the logs of all processes

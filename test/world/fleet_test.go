@@ -65,7 +65,7 @@ type polled struct {
 
 func (w *world) runPoller(process *process) error {
 	process.hasKeys.Store(false) // its first poll has no version, so it receives even the empty folder of a lost store
-	transport := &http.Transport{DialContext: process.sockets.Dial}
+	transport := &http.Transport{DialContext: process.dial}
 	defer transport.CloseIdleConnections()
 	p := &poller{process: process, client: &http.Client{Transport: transport}, password: w.passwordOf(shopUser), token: rand.Text()}
 	for wait := time.Duration(0); p.ctx.Err() == nil; {

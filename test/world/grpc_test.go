@@ -36,7 +36,7 @@ func newClientProtocol(c *client.Client) grpcProtocol { return newGRPCProtocol("
 // connectPlain returns etcd's own client, which has no failover and no request IDs.
 func (p *process) connectPlain(ctx context.Context, user string, endpoints []string) (*clientv3.Client, error) {
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		return p.sockets.Dial(ctx, "tcp", address)
+		return p.dial(ctx, "tcp", address)
 	}
 	cfg := clientv3.Config{Endpoints: endpoints, Context: ctx, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)}}
 	if p.w.has(withPasswords) {
@@ -134,9 +134,12 @@ func (g grpcProtocol) watch(ctx context.Context, q *pb.WatchCreateRequest, recei
 		if err = r.Err(); err == nil || r.CompactRevision != 0 {
 			receive(&pb.WatchResponse{Header: r.Header, Created: r.Created, CompactRevision: r.CompactRevision, Events: r.Events})
 		}
+		if err != nil {
+			return err // etcd's client may add the error of another watcher on the same stream
+		}
 	}
-	if err == nil && g.title == "etcd" {
+	if g.title == "etcd" {
 		return errors.New("the channel is closed") // that client may drop the reason
 	}
-	return err
+	return nil
 }

@@ -24,12 +24,14 @@ func (p *process) newHTTPClient(server *machine, user string) *httpClient {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(p.w.Seed%3 == 0) // otherwise HTTP/1.1
 	protocols.SetHTTP1(!protocols.UnencryptedHTTP2())
-	c.client.Transport = &http.Transport{DialContext: p.sockets.Dial, Protocols: &protocols, DisableKeepAlives: true}
+	c.client.Transport = &http.Transport{DialContext: p.dial, Protocols: &protocols, DisableKeepAlives: true}
 	if p.w.has(withPasswords) && user != "" {
 		c.user, c.password = user, p.w.passwordOf(user)
 	}
 	return c
 }
+
+func (c *httpClient) serverName() string { return c.server.name }
 
 // A statusError is a response with a status of 400 or above.
 type statusError struct {

@@ -44,7 +44,7 @@ func readSlowly(w *world, server string, length time.Duration) {
 	conn, err := grpc.NewClient("passthrough:///"+w.machines[server].address(clientPort),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(readerWindow),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			return p.sockets.Dial(ctx, "tcp", address)
+			return p.dial(ctx, "tcp", address)
 		}))
 	must(err)
 	defer conn.Close()

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 )
 
 //go:embed testdata/routines.txt
@@ -113,7 +115,8 @@ func (r *routine) send(line, input string) (output string, err error) {
 			output, err = p.command(ctx, rootUser, input, strings.Fields(line)...)
 			return err
 		}
-		response, err := p.newHTTPClient(r.nextServer(), rootUser).call(ctx, line, input)
+		// Without the header, a server may respond before it has applied the write of the previous line.
+		response, err := p.newHTTPClient(r.nextServer(), rootUser).call(ctx, line, input, apiclient.CurrentHeader, "true")
 		output = response.body
 		return err
 	})

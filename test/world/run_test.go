@@ -142,8 +142,9 @@ type failure struct {
 }
 
 const (
-	directoryVariable = "WORLD_DIRECTORY" // names the directory of a run, which holds scheduleFile
+	directoryVariable = "WORLD_DIRECTORY" // names the directory of a run, which holds these files
 	scheduleFile      = "schedule.json"
+	logFile           = "log.txt"
 )
 
 var (
@@ -166,7 +167,7 @@ func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 	if err := os.WriteFile(filepath.Join(dir, scheduleFile), []byte(s.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	child := exec.Command(os.Args[0], "-test.run=^TestChild$", "-test.timeout=1h", fmt.Sprint("-log=", *logFlag))
+	child := exec.Command(os.Args[0], "-test.run=^TestChild$", "-test.timeout=1h")
 	if testing.CoverMode() != "" {
 		child.Args = append(child.Args, "-test.gocoverdir="+flag.Lookup("test.gocoverdir").Value.String())
 	}
@@ -174,10 +175,8 @@ func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 	child.Env = append(os.Environ(), directoryVariable+"="+dir, "GOMAXPROCS=1", "GOGC=400")
 	output, err := child.CombinedOutput()
 	output = fmt.Appendf(output, "%s %d %s\n", tallyMark, (child.ProcessState.UserTime() + child.ProcessState.SystemTime()).Milliseconds(), cpuTime)
+	reportLog(t, dir, err != nil)
 	if err == nil {
-		if *logFlag {
-			t.Logf("%s", output)
-		}
 		return string(output), nil
 	}
 	found := &failure{output: fmt.Sprintf("%s%v", output, err)}
@@ -185,6 +184,21 @@ func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 		found.kind = string(match[1])
 	}
 	return found.output, found
+}
+
+// reportLog prints the log of a run if -log is set, and keeps that of a failed run as an artifact. A failure that depends on
+// the order of goroutines may not occur again.
+func reportLog(t *testing.T, dir string, failed bool) {
+	text, err := os.ReadFile(filepath.Join(dir, logFile))
+	if *logFlag {
+		t.Logf("%s", text)
+	}
+	if err == nil && failed {
+		err = os.WriteFile(filepath.Join(t.ArtifactDir(), logFile), text, 0o600)
+	}
+	if err != nil {
+		t.Error(err)
+	}
 }
 
 // memoryDirectory returns a tmpfs with enough space, or else "" for the usual temporary directory.
@@ -203,6 +217,10 @@ func TestChild(t *testing.T) {
 		t.Skip("only for child processes")
 	}
 	s := readSchedule(t, filepath.Join(dir, scheduleFile))
+	log, err := os.Create(filepath.Join(dir, logFile))
+	must(err)
+	defer log.Close()
+	fmt.Fprintln(log, s)
 	var seconds atomic.Int64
 	go detectStandstill(&seconds)
 	synctest.Test(t, func(t *testing.T) {
@@ -211,7 +229,7 @@ func TestChild(t *testing.T) {
 				seconds.Add(1)
 			}
 		}()
-		newWorld(s, dir).run()
+		newWorld(s, dir, log).run()
 	})
 }
 

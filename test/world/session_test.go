@@ -47,7 +47,11 @@ type session struct {
 }
 
 func (p *process) newSession(user string, via protocol) session {
-	return session{p, via, model.Client{Name: user + " at " + p.name, Protocol: via.name(), Access: p.w.accessOf(user)}}
+	name := user + " at " + p.name
+	if web, ok := via.(interface{ serverName() string }); ok {
+		name += " through " + web.serverName()
+	}
+	return session{p, via, model.Client{Name: name, Protocol: via.name(), Access: p.w.accessOf(user)}}
 }
 
 func (s session) generator(g *generation, random *rand.Rand) *model.Generator {

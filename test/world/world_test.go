@@ -39,6 +39,7 @@ type world struct {
 	// Immutable after newWorld.
 	schedule
 	dir      string
+	log      io.Writer // receives the steps, and the standard error of all processes
 	began    time.Time
 	network  *memnet.Network
 	machines map[string]*machine
@@ -97,9 +98,9 @@ func (s schedule) latency() time.Duration {
 	return 500 * time.Microsecond
 }
 
-func newWorld(s schedule, dir string) *world {
+func newWorld(s schedule, dir string, log io.Writer) *world {
 	w := &world{
-		schedule: s, dir: dir, began: time.Now(), network: memnet.New(s.Seed, s.latency()), machines: map[string]*machine{},
+		schedule: s, dir: dir, log: log, began: time.Now(), network: memnet.New(s.Seed, s.latency()), machines: map[string]*machine{},
 		quiet: make(chan struct{}, 1),
 	}
 	w.ctx, w.end = context.WithCancel(context.Background())
@@ -253,9 +254,7 @@ func (w *world) await(g guarantee, limit time.Duration, check func() error) {
 func (w *world) broken(g guarantee, err error) {
 	if err != nil {
 		w.logf("guarantee G%d is broken: %v", g, err)
-		if *logFlag {
-			must(pprof.Lookup("goroutine").WriteTo(os.Stdout, 1))
-		}
+		must(pprof.Lookup("goroutine").WriteTo(w.log, 1))
 		os.Exit(1)
 	}
 }
@@ -264,16 +263,13 @@ func (w *world) broken(g guarantee, err error) {
 func (w *world) now() time.Duration { return time.Since(w.began) }
 
 func (w *world) logf(format string, args ...any) {
-	fmt.Printf("%s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+	fmt.Fprintf(io.MultiWriter(os.Stdout, w.log), "%s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
 // output returns the standard error of a simulated process.
 func (w *world) output(name string) io.Writer {
-	if !*logFlag {
-		return io.Discard
-	}
 	return writerFunc(func(p []byte) (int, error) {
-		fmt.Printf("%s   %s: %s", time.Now().Format("15:04:05.000"), name, p)
+		fmt.Fprintf(w.log, "%s   %s: %s", time.Now().Format("15:04:05.000"), name, p)
 		return len(p), nil
 	})
 }
