@@ -75,8 +75,8 @@ const (
 	// writeLimit is longer than a member holds a call that it hands back, and than the pool needs to leave a frozen member.
 	writeLimit = 1500 * time.Millisecond
 
-	// promptBase suits an operation with several calls and one deadline. The registration of an instance has up to five calls
-	// and 2.5 s by default, which is enough if each of them is lost twice.
+	// promptBase suits an operation with several calls and one deadline. Five calls take at most 2.5 s, even if each
+	// of them is lost twice.
 	promptBase = 200 * time.Millisecond
 
 	// eventBase is no multiple of probeInterval. Otherwise a balancer that takes its members in turn could send each new

@@ -111,6 +111,7 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 	if err := c.grantLease(ctx); err != nil {
 		return Grant{}, err
 	}
+	c.store = s.WithCallTimeout(c.callTimeout())
 	err := c.wait(ctx)
 	if errors.Is(err, ErrLost) {
 		err = ErrDropped
@@ -234,36 +235,27 @@ func (c *contender) checkLimit(ctx context.Context) error {
 // fresh is the age up to which a renewal is not repeated. A new holder loses at most that much of its TTL.
 const fresh = 100 * time.Millisecond
 
+// callTimeout limits each call of a waiter. A timeout for a whole step would let a slow client renew its entry indefinitely,
+// without seeing that it holds the lock.
+func (c *contender) callTimeout() time.Duration {
+	if c.Wait > 0 {
+		return min(c.Timeout, c.grant.TTL/3) // leaves time to renew the lease at another member
+	}
+	return c.Timeout
+}
+
 // step renews the lease, creates the entry if necessary, and returns the keys ahead of it.
-//
-// Each call has its own timeout. With a common one, a slow client could keep renewing its entry without ever seeing that it
-// holds the lock, and so block all others.
 func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err error) {
 	if time.Since(c.grant.Renewed) > fresh {
-		err = c.limited(ctx, c.renew)
+		err = c.renew(ctx)
 	}
 	if err == nil && c.grant.Token == 0 {
-		err = c.limited(ctx, c.enter)
+		err = c.enter(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	err = c.limited(ctx, func(ctx context.Context) (err error) {
-		ahead, err = c.ahead(ctx)
-		return err
-	})
-	return ahead, err
-}
-
-// limited makes one call of a step, with a timeout.
-func (c *contender) limited(ctx context.Context, call func(context.Context) error) error {
-	timeout := c.Timeout
-	if c.Wait > 0 {
-		timeout = min(timeout, c.grant.TTL/3) // leaves time to renew the lease at another member
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return call(ctx)
+	return c.ahead(ctx)
 }
 
 func (c *contender) wait(ctx context.Context) error {

@@ -238,9 +238,8 @@ func (a *Agent) beat(ctx context.Context) {
 		interval, sent, budget := r.TTL/3, time.Now(), a.conn.Store.Budget
 		// Two hung members must leave time to try a third before the lease ends. A large fleet waits longer, and relies on
 		// the pool to leave a hung member.
-		attempt, cancel := context.WithTimeout(ctx, budget.Clients().Timeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
-		result, err := services.Heartbeat(failover.Background(attempt), a.conn.Store, &r)
-		cancel()
+		store := a.conn.Store.WithCallTimeout(budget.Clients().Timeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
+		result, err := services.Heartbeat(failover.Background(ctx), store, &r)
 		if ctx.Err() != nil {
 			return
 		}

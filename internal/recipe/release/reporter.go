@@ -146,9 +146,7 @@ func (r *reporter) send(
 			continue
 		}
 		sender := r.senders[report.Target]
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		err := write(sender, limited, store, report)
-		cancel()
+		err := write(sender, ctx, store.WithCallTimeout(timeout), report)
 		if ctx.Err() != nil || (failover.Transient(err) && !services.InUse(err)) { // the views report an outage
 			return held, outagePause + store.Budget.Spend(machines.Interval)
 		}

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"net/http"
 	"net/url"
 	"time"
@@ -42,6 +43,9 @@ func Enqueue(
 		added, err := apiclient.Call[queue.Added](ctx, conn.API, request)
 		if !failover.Transient(err) || ctx.Err() != nil {
 			return added, err
+		}
+		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time
+			request.Timeout = min(2*request.Timeout, 2*conn.Timeout)
 		}
 		retry.Wait(ctx)
 	}
