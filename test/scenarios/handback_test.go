@@ -3,6 +3,7 @@ package scenarios
 import (
 	"sync"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -104,5 +105,32 @@ func TestStartingMember_CostsNoStreamedList(t *testing.T) {
 		heal()
 		waiting.Wait()
 		follower.awaitReady()
+	})
+}
+
+// A member diverts etcd's client by ending its connection. The watches of a pool would keep that one open beside its successor.
+func TestStartingMember_KeepsTheConnectionOfAPool(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		follower := c.others(c.leader())[0]
+		c.all.Close()
+		heal := follower.cutOff()
+		follower.kill()
+		follower.start()
+		time.Sleep(5 * time.Second)
+		p := c.program("", follower.url)
+		<-p.Watch(t.Context(), "k", clientv3.WithCreatedNotify())
+		time.AfterFunc(time.Second, heal)
+		stream, err := p.GetStream(within(t), "", clientv3.WithPrefix())
+		must(t, err)
+		_, err = clientv3.GetStreamToGetResponse(stream)
+		must(t, err)
+		for range 20 { // an idle watch would open a new stream, to search for a leader
+			_, err := p.Put(within(t), "k", "")
+			must(t, err)
+			time.Sleep(500 * time.Millisecond)
+		}
+		if dialed, _ := c.sockets.Connections(); len(dialed) != 1 {
+			t.Errorf("the client has connections to %v", dialed)
+		}
 	})
 }

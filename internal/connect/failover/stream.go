@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -15,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // newStream opens a stream, which follows the rule of its method.
@@ -22,6 +24,10 @@ func (p *Pool) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	_ = p.awaitCluster(ctx, conn, false) // only writes fail
+	if rules[method] == restartsList {
+		// The pool leaves a starting member on its own. Without the header, that member would end the connection; see rpc.Divert.
+		ctx = metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false")
+	}
 	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries()}
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
