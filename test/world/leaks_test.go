@@ -21,11 +21,12 @@ import (
 // usage holds the amounts of the resources that could leak, by name.
 type usage map[string]int
 
-// rest stops the load, and waits until its jobs are done. The programs keep running.
+// rest stops the load, and waits until its jobs and visitors are done. The programs keep running.
 func (w *world) rest() {
 	w.resting.Store(true)
 	w.overloaded.Store(false)
 	w.await(noLostJob, cleanupTime, w.jobs.doneCheck())
+	pause.Until(w.ctx, 100*time.Millisecond, 2*requestTimeout, func() bool { return w.visitors.Load() == 0 })
 }
 
 // sample measures until it succeeds.
@@ -37,19 +38,23 @@ func (w *world) sample(measure func() (usage, error)) (u usage) {
 	return u
 }
 
-// measureBaseline records the usage before the first step. It takes the least of two samples, since one may include a
-// heartbeat in progress.
+// measureBaseline records the usage before the first step. It takes the median of three samples, since a heartbeat in progress
+// adds goroutines, and a report in progress replaces some.
 func (w *world) measureBaseline() {
 	w.rest()
 	defer w.resting.Store(false)
-	time.Sleep(time.Second)
-	first := w.sample(w.measureClients)
-	time.Sleep(700 * time.Millisecond)
-	second := w.sample(w.measureClients)
-	for name, n := range first {
-		first[name] = min(n, second[name])
+	var samples [3]usage
+	baseline := usage{}
+	for i := range samples {
+		time.Sleep(850 * time.Millisecond)
+		samples[i] = w.sample(w.measureClients)
+		maps.Copy(baseline, samples[i])
 	}
-	w.baseline = first
+	for name := range baseline {
+		a, b, c := samples[0][name], samples[1][name], samples[2][name]
+		baseline[name] = max(min(a, b), min(max(a, b), c))
+	}
+	w.baseline = baseline
 }
 
 // checkClientLeaks compares the usage of the clients with that before the first step, once the load has stopped. It then

@@ -16,11 +16,14 @@ import (
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	recipe "github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/test/internal/model"
 )
 
 const (
 	requestTimeout = 10 * time.Second
+	healthTimeout  = 10 * time.Second
 	ttl            = 10 * time.Second // of locks and jobs
 )
 
@@ -253,7 +256,7 @@ func (p *process) runFollower(ctx context.Context, name string) error {
 func (p *process) followWith(ctx context.Context, c *client.Client, name string) error {
 	_, err := client.Follow(ctx, c, folderPrefix, &client.FollowOptions[settings]{
 		Machine: name, CacheFile: filepath.Join(p.dir, "cache"), Apply: p.service.load, Health: p.service.check,
-		HealthTimeout: 10 * time.Second,
+		HealthTimeout: healthTimeout,
 	})
 	if err == nil {
 		<-ctx.Done()
@@ -263,7 +266,7 @@ func (p *process) followWith(ctx context.Context, c *client.Client, name string)
 
 // runAgent runs sync for a service that reads files.
 func (w *world) runAgent(p *process) error {
-	dir := filepath.Join(p.dir, "etc")
+	dir := p.syncDir()
 	reload := func() error { return p.service.load(readSettings(dir)) }
 	if _, err := os.Stat(filepath.Join(dir, "version")); err == nil {
 		_ = reload() // the service starts with the files that it finds
@@ -276,6 +279,25 @@ func (w *world) runAgent(p *process) error {
 	})
 	_, err := p.command(ctx, shopUser, "", "sync", folderPrefix, dir, "--report", "--machine="+w.reportName(p.name), "--exec=reload", "--health=check")
 	return err
+}
+
+func (m *machine) syncDir() string { return filepath.Join(m.dir, "etc") }
+
+// followAsAgent follows the folder, and reports under the name and directory of an agent. It cannot run sync for that, because all
+// machines share one file system.
+func (p *process) followAsAgent(ctx context.Context, agent *machine) error {
+	c := p.connect(shopUser)
+	defer c.Close()
+	apply := func(_ context.Context, content recipe.Content) error {
+		next := settings{}
+		for name, value := range content.Keys {
+			next[name] = string(value)
+		}
+		return p.service.load(next)
+	}
+	folder := recipe.Folder{Store: cluster.Of(c.Etcd()).Store, Prefix: folderPrefix, Timeout: cluster.DefaultTimeout}
+	return folder.Follow(ctx, recipe.Machine{Name: p.w.reportName(agent.name), Target: agent.syncDir()},
+		recipe.Handler{Apply: apply, Health: p.service.check, HealthTimeout: healthTimeout})
 }
 
 // awaitStall blocks a callback while its machine is stalled. It returns false if ctx ends.

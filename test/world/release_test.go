@@ -37,16 +37,14 @@ type service struct {
 	firstLoads sync.Map     // the time.Time of the first load, by version
 
 	// Of a clone.
-	original string
-	started  time.Duration
+	original     string
+	started      time.Duration
+	cloneHasKeys atomic.Bool // replaces machine.hasKeys
 }
 
 // machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
-// as a restarted process would. The clone of an agent reports another target than sync, so it is a further program of that machine.
+// as a restarted process would.
 func (s *service) machine() string {
-	if strings.HasPrefix(s.original, "agent") {
-		return s.original
-	}
 	if w := s.p.w; s.original != "" && (!w.isCalmSince(s.started-recentTime) || w.machines[s.original].isExcused()) {
 		return s.original
 	}
@@ -61,7 +59,11 @@ func (s *service) load(next settings) error {
 	if p.ctx.Err() != nil {
 		return p.ctx.Err()
 	}
-	losesKeys := next["edit"] == "" && p.hasKeys.Load()
+	hadKeys := &p.hasKeys
+	if s.original != "" { // clones share a machine, and not all have a cache
+		hadKeys = &s.cloneHasKeys
+	}
+	losesKeys := next["edit"] == "" && hadKeys.Load()
 	if next.version() == "" && (!w.emptied.Load() || losesKeys) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
@@ -91,7 +93,7 @@ func (s *service) load(next settings) error {
 		})
 	}
 	if len(next) > 0 && !isCandidate {
-		p.hasKeys.Store(true)
+		hadKeys.Store(true)
 	}
 	s.checks.Store(0)
 	s.firstLoads.LoadOrStore(next.version(), time.Now())
@@ -323,6 +325,9 @@ func clone(w *world, target string, length time.Duration) {
 		ctx, cancel := context.WithTimeout(process.ctx, length)
 		defer cancel()
 		context.AfterFunc(ctx, func() { w.releases.left(process.service.machine()) })
+		if strings.HasPrefix(target, "agent") {
+			return process.followAsAgent(ctx, w.machines[target])
+		}
 		return process.runFollower(ctx, w.reportName(target))
 	})
 }

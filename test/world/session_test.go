@@ -167,6 +167,7 @@ func (w *world) runVisitors() {
 	start := func(server *machine) {
 		random := w.newRandom()
 		visits.Go(func() {
+			defer raise(&w.visitors)()
 			_ = w.machines[scriptName].start().run(func(p *process) error {
 				ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 				defer cancel()

@@ -76,6 +76,7 @@ type world struct {
 	busyUntil   atomic.Int64 // see load
 	striking    atomic.Bool  // the steps of a burst are in progress
 	resting     atomic.Bool  // the load is stopped
+	visitors    atomic.Int64 // the number of those that run
 	overloaded  atomic.Bool  // the first program reports that it is not healthy
 	lostClient  atomic.Bool  // a machine other than a member is broken for good
 	password    atomic.Int64 // the number of the team's current password
