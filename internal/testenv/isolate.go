@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -46,6 +47,7 @@ func init() {
 // isolate makes this process and its children independent of the caller's variables, data directories, time zone, umask,
 // ignored signals and terminal.
 func isolate() {
+	refuseInstalledService()
 	setenv(isolatedVariable, cmp.Or(os.Getenv(TierVariable), "quick"))
 	for _, variable := range caller {
 		name, _, _ := strings.Cut(variable, "=")
@@ -58,6 +60,16 @@ func isolate() {
 	time.Local = time.UTC
 	setenv("AWS_EC2_METADATA_DISABLED", "true") // or a client without credentials asks a link-local address for some
 	isolateProcess()
+}
+
+// refuseInstalledService exits if the tests could change the data of kvorum's systemd service. Where the package is installed,
+// commands use that service's directory regardless of stateVariable.
+func refuseInstalledService() {
+	const unit = "/usr/lib/systemd/system/kvorum.service"
+	if _, err := os.Stat(unit); err == nil && os.Geteuid() == 0 {
+		fmt.Fprintf(os.Stderr, "as root, the tests could change the data of %s: run them as another user, or in a container\n", unit)
+		os.Exit(1)
+	}
 }
 
 // errDNS is the cause of each failed lookup in a test binary.
