@@ -207,6 +207,7 @@ func TestSavePieces_ContinuesAfterAFailure(t *testing.T) {
 }
 
 func TestSavePieces_LeavesNothingOnAFullDisk(t *testing.T) {
+	testenv.Parallel(t)
 	for name, full := range map[string]error{
 		"directory": &os.PathError{Op: "write", Path: "piece", Err: syscall.ENOSPC},
 		"bucket":    &s3Error{status: http.StatusInsufficientStorage},
@@ -303,6 +304,7 @@ func TestSavePieces_ReplacesDamagedPiecesOfEarlierBackups(t *testing.T) {
 }
 
 func TestRead_SaysThatTheBackupWasDeletedMeanwhile(t *testing.T) {
+	testenv.Parallel(t)
 	inEachStore(t, func(t *testing.T, location string) {
 		a := open(t, Options{Location: location})
 		old := savePieces(t, a, noon, 1, database(t, 0, 12_000))
@@ -349,6 +351,7 @@ func (s *unsteadyStore) get(ctx context.Context, name string) (io.ReadCloser, er
 }
 
 func TestRead_ContinuesAtTheSamePiece(t *testing.T) {
+	testenv.Parallel(t)
 	a := open(t, Options{Location: t.TempDir()})
 	file := database(t, 0, someRows)
 	b := savePieces(t, a, noon, 1, file)
@@ -422,6 +425,7 @@ func testPruneWithSlowDeletions(t *testing.T, later time.Time) {
 }
 
 func TestSavePieces_NoticesThatAPieceWasDeletedMeanwhile(t *testing.T) {
+	testenv.Parallel(t)
 	a := open(t, Options{Location: t.TempDir()})
 	store := observe(a)
 	savePieces(t, a, noon, 1, database(t, 0, someRows))

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/s3server"
 )
 
@@ -66,6 +67,7 @@ func saveAndRead(t *testing.T, location string) {
 }
 
 func TestBucket_RepeatsWhatABusyServerRefuses(t *testing.T) {
+	testenv.Parallel(t)
 	server := s3server.New(t)
 	refused := map[string]bool{}
 	server.Filter(func(w http.ResponseWriter, r *http.Request) bool {
@@ -111,6 +113,7 @@ func TestBucket_FindsItsRegionWithoutTheRightToAskForIt(t *testing.T) {
 }
 
 func TestBucket_ContinuesDownloads(t *testing.T) {
+	testenv.Parallel(t)
 	server := s3server.New(t)
 	a := open(t, Options{Location: server.Location})
 	content := noise(1 << 20)

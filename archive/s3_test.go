@@ -22,6 +22,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/s3server"
 )
 
@@ -164,6 +165,7 @@ func TestBucket_RejectsOtherResponses(t *testing.T) {
 
 // A lifecycle rule has moved the old pieces to an archive class, or their KMS key is disabled.
 func TestSavePieces_ReplacesAllUnreadablePieces(t *testing.T) {
+	testenv.Parallel(t)
 	for code, status := range map[string]int{"InvalidObjectState": 403, "KMS.DisabledException": 400} {
 		t.Run(code, func(t *testing.T) {
 			server := s3server.New(t)

@@ -11,10 +11,12 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/s3server"
 )
 
 func TestBucket_ToleratesQuirksOfServers(t *testing.T) {
+	testenv.Parallel(t)
 	server := s3server.New(t)
 	regular := func(w http.ResponseWriter, r *http.Request) []byte {
 		recorded := httptest.NewRecorder()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -28,6 +29,7 @@ func clusterOutput(t *testing.T, now time.Time, todo string) (endpoint string) {
 }
 
 func TestDoctor_AddsWhatAMemberCannotKnow(t *testing.T) {
+	testenv.Parallel(t)
 	now := time.Now()
 	endpoint := clusterOutput(t, now.Add(-time.Hour), fmt.Sprintf(
 		`{"level": "hint", "title": "There are no backups", "text": "Make some.", "commands": []},
@@ -54,6 +56,7 @@ func TestDoctor_AddsWhatAMemberCannotKnow(t *testing.T) {
 }
 
 func TestDoctor_WithoutMembers(t *testing.T) {
+	testenv.Parallel(t)
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "LOCK"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -71,6 +74,7 @@ func TestDoctor_WithoutMembers(t *testing.T) {
 
 // Every user may ask. Without a quorum, no user can log in.
 func TestDoctor_Users(t *testing.T) {
+	testenv.Parallel(t)
 	cluster := kvorumtest.Start(t, 3, "--bcrypt-cost=4")
 	endpoints := "--endpoints=" + strings.Join(cluster.Endpoints(), ",")
 	for _, line := range []string{"user add root:r", "user grant-role root root", "user add watcher:w", "auth enable"} {

@@ -85,6 +85,7 @@ func change(t *testing.T, c *clientv3.Client, round int) {
 }
 
 func TestFollow_SameRevisionsThenPromotion(t *testing.T) {
+	testenv.Parallel(t)
 	source := kvorumtest.Start(t, 1)
 	from := source.Client()
 	for round := range 3 {
@@ -139,6 +140,7 @@ func TestFollow_SameRevisionsThenPromotion(t *testing.T) {
 // TestFollow_CopiesAgain compacts the source beyond what the follower has seen. Keys that were
 // deleted meanwhile have left no trace there.
 func TestFollow_CopiesAgain(t *testing.T) {
+	testenv.Parallel(t)
 	source := kvorumtest.Start(t, 1)
 	from := source.Client()
 	follower := start(t, 1, source)

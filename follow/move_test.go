@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -178,6 +179,7 @@ func increment(ctx context.Context, c *clientv3.Client) {
 // TestPromote_LosesNoWrite writes through all members of the source, which do not learn at the same
 // moment that writes are stopped. The follower has everything that was acknowledged.
 func TestPromote_LosesNoWrite(t *testing.T) {
+	testenv.Parallel(t)
 	source := kvorumtest.Start(t, 3)
 	follower := start(t, 1, source)
 	awaitEqual(t, source.Client(), follower.Client())

@@ -49,6 +49,7 @@ func want(t *testing.T, c *clientv3.Client, value string) {
 }
 
 func TestRestart_KeepsDataAndEndpoints(t *testing.T) {
+	testenv.Parallel(t)
 	c := kvorumtest.Start(t, 1)
 	put(t, c.Client(), "1")
 	c.Kill(0)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -189,6 +190,7 @@ func answered(id int) []string {
 
 // TestFrames sends valid and invalid sequences of frames.
 func TestFrames(t *testing.T) {
+	testenv.Parallel(t)
 	addr := start(t, rpc.New(rpc.Options{ConcurrentStreamsMax: 3, HeaderBytesMax: 8 << 10}), testService(&service{entered: make(chan string, 10)}))
 
 	for name, talk := range map[string]func(w *frameClient){

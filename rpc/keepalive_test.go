@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/interop/grpc_testing"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -88,6 +89,7 @@ func TestStop_CancelsCalls(t *testing.T) {
 }
 
 func TestStop_SilentConnections(t *testing.T) {
+	testenv.Parallel(t)
 	for name, stop := range map[string]func(*rpc.Server){"stop": (*rpc.Server).Stop, "graceful": (*rpc.Server).GracefulStop} {
 		t.Run(name, func(t *testing.T) {
 			s := rpc.New(rpc.Options{})

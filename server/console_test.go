@@ -462,6 +462,7 @@ func TestConsole_Samples(t *testing.T) {
 // A compaction removes versions while they are read. The response is then that of a moment
 // afterwards, or says that the revision is compacted.
 func TestConsole_ReadsDuringCompactions(t *testing.T) {
+	testenv.Parallel(t)
 	address := startServer(t, "http", "--value-cache-bytes=1KiB", "--compaction-sleep-interval=0s")
 	c, err := login(t, address, "", "")
 	must(t, err)

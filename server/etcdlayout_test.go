@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/port"
@@ -87,6 +88,7 @@ func TestEtcdLayout_LeavesExistingDirectories(t *testing.T) {
 
 // A request to rejoin may be older than the layout.
 func TestEtcdLayout_Rejoins(t *testing.T) {
+	testenv.Parallel(t)
 	peers, dir := port.Free(t), t.TempDir()
 	runAs(t, "etcd", t.TempDir(), "--name=m1", "--listen-peer-urls=http://"+peers)
 	_, err := bootstrap.RequestRejoin(dir, []string{peers}, "")

@@ -122,6 +122,7 @@ func TestOwnCertificates_StayAtARestart(t *testing.T) {
 }
 
 func TestOwnCertificates_JoinWithToken(t *testing.T) {
+	testenv.Parallel(t)
 	dir := t.TempDir()
 	first := run(t, filepath.Join(dir, "m1"), peerPort, "--peer-client-cert-auth", "--audit-log=writes")
 	join := "--join=" + first.peerAddress()

@@ -17,6 +17,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime"
 	"testing"
 )
 
@@ -78,6 +79,18 @@ func SingleGoroutine(t testing.TB) {
 func Parallel(t *testing.T) {
 	if !testing.Short() {
 		t.Parallel()
+	}
+}
+
+// MostlyWaiting lets eight parallel tests of the quick tier run at a time, even on fewer processors. Call it from an init function
+// of a package whose parallel tests wait for timers. The flag -parallel still takes precedence.
+func MostlyWaiting() {
+	if selected() != quick {
+		return // the longer tests of the other tiers keep the processors busy
+	}
+	testing.Init()
+	if err := flag.Set("test.parallel", fmt.Sprint(max(8, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
 	}
 }
 

@@ -163,6 +163,7 @@ func (b *buffer) contains(text string) bool {
 }
 
 func TestArchiver_ContinuesOnceTheArchiveIsBack(t *testing.T) {
+	testenv.Parallel(t)
 	for name, refused := range map[string][]string{"gone": {"GET", "PUT"}, "full": {"PUT"}} {
 		t.Run(name, func(t *testing.T) {
 			bucket := s3server.New(t)

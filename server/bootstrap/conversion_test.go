@@ -9,12 +9,14 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
 // A conversion is interrupted after each step. etcd must then have all its files or be unable to start, no server may
 // take the directory for a new one, and the next conversion must finish.
 func TestConversion_SurvivesACrashAtEachStep(t *testing.T) {
+	testenv.Parallel(t)
 	for _, separateLog := range []bool{false, true} {
 		for done, all := 0, false; !all; done++ {
 			dir, walDir := t.TempDir(), ""

@@ -9,11 +9,13 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // A rollback is interrupted after each step. Neither program may start on a part of the files, and the next rollback
 // must finish.
 func TestRollBack_SurvivesACrashAtEachStep(t *testing.T) {
+	testenv.Parallel(t)
 	accept := func(string) error { return nil }
 	for _, separateLog := range []bool{false, true} {
 		for done, all := 0, false; !all; done++ {

@@ -126,6 +126,7 @@ func TestFromArchive_ChangesOfSeveralLeaders(t *testing.T) {
 
 // While the bucket is down, the history is compacted.
 func TestFromArchive_MissingChanges(t *testing.T) {
+	testenv.Parallel(t)
 	bucket := s3server.New(t)
 	flags := []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}
 	first := start(t, kvorum.Config{Flags: flags})

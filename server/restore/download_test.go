@@ -28,6 +28,7 @@ func (r *brokenResponse) Write(b []byte) (int, error) {
 }
 
 func TestFromArchive_ReadsAgainAfterHalfABackup(t *testing.T) {
+	testenv.Parallel(t)
 	bucket := s3server.New(t)
 	s := start(t, kvorum.Config{})
 	value := make([]byte, 1<<20)

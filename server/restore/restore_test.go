@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/port"
@@ -179,6 +180,7 @@ func TestRun_BumpRevision(t *testing.T) {
 }
 
 func TestRun_MembersFormCluster(t *testing.T) {
+	testenv.Parallel(t)
 	from := filledServer(t).Client()
 	want, file := hash(t, from), save(t, from)
 	var urls, cluster []string

@@ -7,13 +7,28 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	_ "github.com/kvorum/kvorum/internal/testenv" // removes the caller's variables before init runs
 )
+
+// variables configure the clients of a Server.
+var variables = map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_EC2_METADATA_DISABLED": "true"}
+
+// A parallel test cannot set variables, so the whole test binary has them.
+func init() {
+	for name, value := range variables {
+		if _, isSet := os.LookupEnv(name); !isSet && testing.Testing() {
+			os.Setenv(name, value)
+		}
+	}
+}
 
 // Bucket is a bucket on a server of its own.
 type Bucket struct {
@@ -33,9 +48,11 @@ type Filter func(http.ResponseWriter, *http.Request) bool
 // New runs a server until the test ends. It sets the credentials in the environment, so that no client looks for others.
 func New(t *testing.T) *Bucket {
 	t.Helper()
-	t.Setenv("AWS_ACCESS_KEY_ID", "test")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	for name, value := range variables {
+		if os.Getenv(name) != value {
+			t.Setenv(name, value)
+		}
+	}
 	backend := s3mem.New()
 	if err := backend.CreateBucket("backups"); err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
 package diagnose
 
-import _ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests from their caller
+import "github.com/kvorum/kvorum/internal/testenv"
+
+func init() { testenv.MostlyWaiting() }

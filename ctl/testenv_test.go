@@ -1,0 +1,5 @@
+package ctl
+
+import "github.com/kvorum/kvorum/internal/testenv"
+
+func init() { testenv.MostlyWaiting() }

@@ -1,0 +1,5 @@
+package kvorumtest_test
+
+import "github.com/kvorum/kvorum/internal/testenv"
+
+func init() { testenv.MostlyWaiting() }
