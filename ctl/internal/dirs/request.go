@@ -106,10 +106,14 @@ func send(ctx context.Context, s *cli.Session, method, key string, query, form u
 	}
 	refused := &Refusal{}
 	if err := json.Unmarshal(sent.Body, refused); err != nil || refused.Code == 0 {
+		hint := "Directories require the v2 API: start the server with --enable-v2."
+		if sent.Status >= http.StatusInternalServerError {
+			hint = "The server or proxy cannot serve requests at the moment. Find the cause with: kvorum doctor"
+		}
 		return r, &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("the server responds to /v2/keys with %d %s", sent.Status, http.StatusText(sent.Status)),
-			Hint: "Directories require the v2 API: start the server with --enable-v2.",
+			Hint: hint,
 		}
 	}
 	return r, refused
