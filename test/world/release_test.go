@@ -63,7 +63,7 @@ func (s *service) load(next settings) error {
 	if s.original != "" { // clones share a machine, and not all have a cache
 		hadKeys = &s.cloneHasKeys
 	}
-	losesKeys := next["edit"] == "" && hadKeys.Load()
+	losesKeys := len(next) == 0 && hadKeys.Load()
 	if next.version() == "" && (!w.emptied.Load() || losesKeys) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}

@@ -71,7 +71,7 @@ type world struct {
 	membersFollow atomic.Bool
 
 	unprotected atomic.Bool  // the cluster is about to lose its users and quotas, or has not got them back yet
-	emptied     atomic.Bool  // all disks were lost, after which an edit may precede the first release
+	emptied     atomic.Bool  // all disks were lost, after which other writes may precede the first release
 	compactions atomic.Int64 // increases when an operator's compaction begins, and when it ends
 	busyUntil   atomic.Int64 // see load
 	striking    atomic.Bool  // the steps of a burst are in progress
