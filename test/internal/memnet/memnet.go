@@ -163,7 +163,7 @@ func (p *Process) Connections() (dialed []netip.AddrPort, abandoned int) {
 		if c.dialed {
 			dialed = append(dialed, c.peer.addr)
 		}
-		if c.peer.err != nil {
+		if c.peer.err != nil && c.peer.owner.host.frozen == 0 { // the timers of a frozen host still run, but it sends nothing
 			abandoned++
 		}
 	}

@@ -91,3 +91,16 @@ func TestDial_TimesOutWithoutAResponse(t *testing.T) {
 		}
 	})
 }
+
+func TestConnections_AreNotAbandonedByAFrozenHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := connect(t)
+		thaw := l.server.host.Freeze()
+		l.far.Close()
+		_, during := l.client.Connections()
+		thaw()
+		if _, after := l.client.Connections(); during != 0 || after != 1 {
+			t.Errorf("%d connections are abandoned during the freeze, and %d after it", during, after)
+		}
+	})
+}
