@@ -3,6 +3,8 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
+	"slices"
 	"strings"
 	"sync"
 
@@ -19,6 +21,10 @@ import (
 //
 // The library closes the channel of a watcher that its server has canceled, and discards the reason and all unread
 // events. So watchStream passes such a cancellation through the library as a notification with a reason.
+//
+// The library also loses track of a watcher that its server has rejected. If the stream ends at that moment, for example with its
+// last other watcher, the library deadlocks, and all later watches block. So a rejection passes through it as a confirmation with a
+// reason.
 type watcher struct {
 	clientv3.Watcher
 	open    context.Context // ends with Close
@@ -39,14 +45,15 @@ func newWatcher(c *Conn) *watcher {
 // has an event. So the library's context ends only after the confirmation.
 func (w *watcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
 	to, confirmed := make(chan clientv3.WatchResponse, 1), make(chan struct{})
+	wantsConfirmation := clientv3.OpWatch(key, o...).IsCreatedNotify()
 	started := ctx.Err() == nil && w.start(func() {
 		defer close(to)
 		detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		defer cancel()
-		from := w.Watcher.Watch(detached, key, o...)
+		from := w.Watcher.Watch(detached, key, append(slices.Clip(o), clientv3.WithCreatedNotify())...)
 		close(confirmed)
 		defer context.AfterFunc(ctx, cancel)()
-		w.relay(ctx, from, to)
+		w.relay(ctx, from, to, wantsConfirmation)
 	})
 	if started {
 		select {
@@ -72,13 +79,18 @@ func (w *watcher) start(run func()) bool {
 }
 
 // relay passes on the responses of a watch until it is canceled.
-func (w *watcher) relay(ctx context.Context, from clientv3.WatchChan, to chan<- clientv3.WatchResponse) {
+func (w *watcher) relay(ctx context.Context, from clientv3.WatchChan, to chan<- clientv3.WatchResponse, wantsConfirmation bool) {
 	for ended := false; !ended; {
 		r, ok := <-from
 		if !ok && (ctx.Err() != nil || w.open.Err() != nil) {
 			return
 		}
-		if !ok { // the library waits only briefly for a slow reader to take the error of a stream
+		switch {
+		case r.Created && r.CancelReason != "":
+			r = rejection(r.CancelReason).response()
+		case r.Created && !wantsConfirmation:
+			continue
+		case !ok: // the library waits only briefly for a slow reader to take the error of a stream
 			r = clientv3.WatchResponse{Header: new(pb.ResponseHeader), CancelReason: "the watch stream has failed"}
 		}
 		r.Canceled = r.Canceled || r.CancelReason != ""
@@ -91,6 +103,20 @@ func (w *watcher) relay(ctx context.Context, from clientv3.WatchChan, to chan<- 
 			return
 		}
 	}
+}
+
+// A rejection is the reason for which a server has rejected a watcher. As a pb.WatchClient, it fails with that text.
+type rejection string
+
+func (r rejection) Watch(context.Context, ...grpc.CallOption) (pb.Watch_WatchClient, error) {
+	return nil, errors.New(string(r))
+}
+
+// response returns what the library delivers for a rejection. Its error is in a field that only the library can set.
+func (r rejection) response() clientv3.WatchResponse {
+	w := clientv3.NewWatchFromWatchClient(r, nil)
+	defer w.Close()
+	return <-w.Watch(context.Background(), "")
 }
 
 func (w *watcher) Close() error {
@@ -128,10 +154,10 @@ type watchStream struct {
 func (s watchStream) Recv() (*pb.WatchResponse, error) {
 	r, err := s.resumed.Recv()
 	switch {
-	case err != nil || !r.Canceled || r.CompactRevision != 0:
-	case r.Created:
-		r.WatchId = clientv3.InvalidWatchID
-	case r.CancelReason != "": // see watcher
+	case err != nil || !r.Canceled:
+	case r.Created && (r.CancelReason != "" || r.CompactRevision == 0): // see watcher
+		r.Canceled, r.CancelReason = false, cmp.Or(r.CancelReason, "the server has rejected the watch")
+	case r.CancelReason != "" && r.CompactRevision == 0:
 		_, text, _ := strings.Cut(r.CancelReason, " desc = ")
 		r.Canceled, r.CancelReason = false, cmp.Or(text, r.CancelReason)
 	}
