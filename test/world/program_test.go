@@ -283,9 +283,9 @@ func (w *world) runAgent(p *process) error {
 
 func (m *machine) syncDir() string { return filepath.Join(m.dir, "etc") }
 
-// followAsAgent follows the folder, and reports under the name and directory of an agent. It cannot run sync for that, because all
-// machines share one file system.
-func (p *process) followAsAgent(ctx context.Context, agent *machine) error {
+// followAs follows the folder, and reports under the name and target of another machine. The clone of an agent cannot run sync
+// for that, because all machines share one file system.
+func (p *process) followAs(ctx context.Context, machine, target string) error {
 	c := p.connect(shopUser)
 	defer c.Close()
 	apply := func(_ context.Context, content recipe.Content) error {
@@ -296,7 +296,7 @@ func (p *process) followAsAgent(ctx context.Context, agent *machine) error {
 		return p.service.load(next)
 	}
 	folder := recipe.Folder{Store: cluster.Of(c.Etcd()).Store, Prefix: folderPrefix, Timeout: cluster.DefaultTimeout}
-	return folder.Follow(ctx, recipe.Machine{Name: p.w.reportName(agent.name), Target: agent.syncDir()},
+	return folder.Follow(ctx, recipe.Machine{Name: p.w.reportName(machine), Target: target},
 		recipe.Handler{Apply: apply, Health: p.service.check, HealthTimeout: healthTimeout})
 }
 

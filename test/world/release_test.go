@@ -325,8 +325,11 @@ func clone(w *world, target string, length time.Duration) {
 		ctx, cancel := context.WithTimeout(process.ctx, length)
 		defer cancel()
 		context.AfterFunc(ctx, func() { w.releases.left(process.service.machine()) })
-		if strings.HasPrefix(target, "agent") {
-			return process.followAsAgent(ctx, w.machines[target])
+		switch {
+		case strings.HasPrefix(target, "agent"):
+			return process.followAs(ctx, target, w.machines[target].syncDir())
+		case strings.HasPrefix(target, "poller"):
+			return process.followAs(ctx, target, folderPrefix)
 		}
 		return process.runFollower(ctx, w.reportName(target))
 	})
