@@ -186,7 +186,7 @@ var mutants = []mutant{
 		}, and: &mutant{file: "internal/connect/cluster/watch.go", edits: []string{
 			`if !ok && (ctx.Err() != nil || w.open.Err() != nil) {`,
 			`if !ok {`,
-			`case r.CancelReason != "":`,
+			`case r.CancelReason != "" && r.CompactRevision == 0:`,
 			`case false:`,
 		}}},
 		foundBy: []suite{worldSimulation},
