@@ -96,6 +96,9 @@ type contender struct {
 	Request
 	store coord.Store
 	grant Grant
+
+	patient    coord.Store // like store, but a call may take the whole TTL
+	readFailed bool        // the last read of the keys ahead
 }
 
 // Acquire waits for a lock, and renews its lease meanwhile. Afterwards that is up to the caller; see Hold.
@@ -111,7 +114,7 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 	if err := c.grantLease(ctx); err != nil {
 		return Grant{}, err
 	}
-	c.store = s.WithCallTimeout(c.callTimeout())
+	c.store, c.patient = s.WithCallTimeout(c.callTimeout()), s.WithCallTimeout(min(r.Timeout, c.grant.TTL))
 	err := c.wait(ctx)
 	if errors.Is(err, ErrLost) {
 		err = ErrDropped
@@ -200,7 +203,12 @@ func (c *contender) enter(ctx context.Context) error {
 func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	older := byAge(c.Name, pb.RangeRequest_DESCEND, c.Limit)
 	older.MaxCreateRevision = c.grant.Token - 1
-	r, revision, err := kv.Read(ctx, c.store, kv.Get(c.grant.Key), kv.Range(older))
+	store := c.store
+	if c.readFailed { // the lease has been renewed since, so the store is slow rather than hung
+		store = c.patient
+	}
+	r, revision, err := kv.Read(ctx, store, kv.Get(c.grant.Key), kv.Range(older))
+	c.readFailed = err != nil
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +305,7 @@ func (c *contender) wait(ctx context.Context) error {
 func (c *contender) busy(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, c.grant.TTL))
 	defer cancel()
-	l, err := read(ctx, c.store, c.Name, c.Limit, 0)
+	l, err := read(ctx, c.patient, c.Name, c.Limit, 0)
 	if err != nil {
 		return err
 	}

@@ -283,17 +283,23 @@ func TestAcquire_NeverExceedsTheLimit(t *testing.T) {
 
 // A waiter that renews its lease, but never learns that it is first, would block the lock for all clients.
 func TestAcquire_SucceedsOnASlowNetwork(t *testing.T) {
-	withStore(t, func(t *testing.T, s *memstore.Store) {
-		holder := hold(t, s.Store, Request{Name: "l"})
-		slow := startWaiter(t, s.Client(func(c memstore.Call) error {
-			time.Sleep(ttl / 4)
-			return c.Execute()
-		}), Request{Name: "l"})
-		time.Sleep(3 * ttl)
-		release(t, s.Store, holder.Grant)
-		time.Sleep(ttl)
-		if !slow.holds() {
-			t.Error("the waiter has not got the lock")
-		}
-	})
+	for _, readTime := range []time.Duration{ttl / 4, ttl * 2 / 5} {
+		withStore(t, func(t *testing.T, s *memstore.Store) {
+			holder := hold(t, s.Store, Request{Name: "l"})
+			slow := startWaiter(t, s.Client(func(c memstore.Call) error {
+				if strings.HasSuffix(c.Method, "Txn") && !c.Writes() {
+					time.Sleep(readTime)
+				} else {
+					time.Sleep(ttl / 4)
+				}
+				return c.Execute()
+			}), Request{Name: "l", Timeout: ttl})
+			time.Sleep(3 * ttl)
+			release(t, s.Store, holder.Grant)
+			time.Sleep(4 * readTime)
+			if !slow.holds() {
+				t.Errorf("with reads of %v, the waiter has not got the lock", readTime)
+			}
+		})
+	}
 }
