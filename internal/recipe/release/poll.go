@@ -328,9 +328,8 @@ func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Dur
 
 // send sends a report once, and withdraws it if it is the last. It reports whether the process owns it (RO5).
 func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Report, isLast bool) (isOwner bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, machines.Interval))
-	defer cancel()
-	err = sender.Send(ctx, f.Store, r)
+	store := f.Store.WithCallTimeout(min(f.Timeout, machines.Interval))
+	err = sender.Send(ctx, store, r)
 	// Neither a twin nor a full quota may withhold the configuration. A rollout fails for lack of the report.
 	if !services.InUse(err) && !coord.Is(err, rpctypes.ErrNoSpace) {
 		if err := forRollouts(err, sender.OnlyShared()); err != nil {
@@ -338,7 +337,7 @@ func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Re
 		}
 	}
 	if isLast {
-		return false, sender.Withdraw(ctx, f.Store)
+		return false, sender.Withdraw(ctx, store)
 	}
 	return sender.IsOwner(), nil
 }

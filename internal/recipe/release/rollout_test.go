@@ -289,6 +289,20 @@ func TestPolls_TakePartInARollout(t *testing.T) {
 	})
 }
 
+func TestPolls_SucceedOnASlowNetwork(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		f.Timeout = 5 * time.Second
+		f.Store = f.store.Client(func(c memstore.Call) error {
+			time.Sleep(2 * time.Second)
+			return c.Execute()
+		})
+		c, _, err := NewPolls(coord.Host{}, 1<<20).Do(t.Context(), f.Folder, Poll{Machine: Machine{Name: "m"}})
+		must(t, err)
+		equal(t, show(c.Keys), "a=1")
+	})
+}
+
 func TestPolls_CostLittleWhileTheyAreIdle(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.publish("a=1")
