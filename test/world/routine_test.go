@@ -116,7 +116,11 @@ func (r *routine) send(line, input string) (output string, err error) {
 			return err
 		}
 		// Without the header, a server may respond before it has applied the write of the previous line.
-		response, err := p.newHTTPClient(r.nextServer(), rootUser).call(ctx, line, input, apiclient.CurrentHeader, "true")
+		c := p.newHTTPClient(r.nextServer(), rootUser)
+		response, err := c.call(ctx, line, input, apiclient.CurrentHeader, "true")
+		if err == nil && strings.HasPrefix(line, "GET ") && c.server.isMember() { // its local state is now current
+			response, err = c.call(ctx, line, input)
+		}
 		output = response.body
 		return err
 	})
