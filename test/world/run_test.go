@@ -189,6 +189,9 @@ func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 // reportLog prints the log of a run if -log is set, and keeps that of a failed run as an artifact. A failure that depends on
 // the order of goroutines may not occur again.
 func reportLog(t *testing.T, dir string, failed bool) {
+	if !*logFlag && !failed {
+		return
+	}
 	text, err := os.ReadFile(filepath.Join(dir, logFile))
 	if *logFlag {
 		t.Logf("%s", text)
