@@ -150,6 +150,51 @@ func (w *world) unfinishedRelease(prefix string) int64 {
 	return 0
 }
 
+// configurationCheck returns a check that each service has the content of the folder, or a current candidate.
+//
+// While a fault slows the cluster down, the next edit may always come before the last machine has caught up. It is then
+// enough that each machine has a content which the check has read since it began to fail.
+func (w *world) configurationCheck() func() error {
+	var contents []settings
+	return func() error {
+		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+		defer cancel()
+		list, err := w.observer.Get(ctx, folderPrefix, clientv3.WithPrefix())
+		if err != nil {
+			return err
+		}
+		if !w.isDisturbed() {
+			contents = nil
+		}
+		contents = append(contents, settingsOf(folderPrefix, list.Kvs))
+		if err := w.checkServices(contents); err != nil {
+			return err
+		}
+		contents = nil
+		return nil
+	}
+}
+
+// checkServices returns an error unless each service has one of the contents, or the last one with a current candidate.
+func (w *world) checkServices(contents []settings) error {
+	for name, p := range w.services() {
+		if w.machines[name].isExcused() {
+			continue
+		}
+		if p == nil || p.service.loaded.Load() == nil {
+			return fmt.Errorf("%s has no configuration", name)
+		}
+		got := *p.service.loaded.Load()
+		if slices.ContainsFunc(contents, func(s settings) bool { return maps.Equal(got, s) }) {
+			continue
+		}
+		if err := w.checkSettings(name, got, contents[len(contents)-1]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // checkSettings returns an error unless a machine has the whole content of the folder, or that with a current candidate.
 func (w *world) checkSettings(machine string, got, folder settings) error {
 	_, isCandidate := w.releases.candidates.Load(got.version())

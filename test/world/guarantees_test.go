@@ -22,7 +22,7 @@ const (
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
 	progress                                // world.checkPrograms, runRoutine, world.startProbes
-	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
+	freshConfiguration                      // world.configurationCheck, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkQuota
@@ -47,7 +47,7 @@ type recovery struct {
 func (w *world) clientRecoveries() []recovery {
 	all := []recovery{{progress, w.checkPrograms}}
 	if w.runs(folderWorkload) {
-		all = append(all, recovery{freshConfiguration, w.checkConfiguration})
+		all = append(all, recovery{freshConfiguration, w.configurationCheck()})
 	}
 	if w.runs(registryWorkload) {
 		all = append(all, recovery{freshDiscovery, w.checkDiscovery})
