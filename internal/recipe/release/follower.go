@@ -224,7 +224,7 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 		return true
 	}
 	var err error
-	s.Selection, err = t.participant.Select(ctx, s.changed, s.asOf)
+	s.Selection, err = t.participant.Select(ctx, s.Lineage, s.changed, s.asOf)
 	if errors.Is(err, ErrStale) || failover.Transient(err) || coord.NeedsLogin(err) {
 		return false
 	}

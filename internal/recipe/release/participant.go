@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // deniedInterval is the time between attempts to follow releases that the user may not read.
@@ -151,7 +152,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	o.Apply = func(u view.Update) error {
 		before := s
 		if u.Reset {
-			s = state{}
+			s = state{lineageID: u.Lineage}
 		}
 		for _, e := range u.Events {
 			if err := s.apply(e); err != nil {
@@ -214,6 +215,9 @@ func (p *Participant) set(s state, reset, denied bool) state {
 	defer p.mu.Unlock()
 	if reset || s.revision >= p.mu.state.revision {
 		s.listing = p.mu.state.listing
+		if !reset {
+			s.lineageID = p.mu.state.lineageID
+		}
 		if r := s.rollout; r != nil && s.selects(p.machine) { // a later stage may name it only in a list
 			s.listing = listing{r.ID, r.Stage, true}
 		}
@@ -298,10 +302,10 @@ func (p *Participant) offersOther(release int64) bool {
 // Select returns the selection for a copy of the folder that last changed at one revision, and is known to be current
 // at the revision asOf. After ErrStale or a transient error, the caller must retry.
 //
-// The copy and the state advance independently. They fit together (RO2) if the state is at least as new as the last
-// change of the copy, and the copy is at least as new as the last change of the head. Returning from a failed candidate
-// therefore needs no request, and works while the cluster has no leader.
-func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selection, error) {
+// The copy and the state advance independently. They fit together (RO2) if they have the same lineage, the state is at
+// least as new as the last change of the copy, and the copy is at least as new as the last change of the head. Returning
+// from a failed candidate therefore needs no request, and works while the cluster has no leader.
+func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed, asOf int64) (Selection, error) {
 	if p.hasSelected { // the first copy comes from a read, which no notification follows
 		p.awaitRevision(ctx, changed)
 	}
@@ -311,9 +315,12 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 	folder.Timeout = folder.Store.Budget.Clients().Timeout(folder.Timeout)
 
 	s, denied := p.get()
+	if s.lineageID.Differs(lineageID) {
+		return Selection{}, ErrStale
+	}
 	if !denied && s.revision < changed {
 		var err error
-		if s, err = folder.readState(ctx); err != nil && !isDenial(err) {
+		if s, err = folder.readStateAt(ctx, max(changed, asOf)); err != nil && !isDenial(err) {
 			return Selection{}, err
 		}
 		s.listing = p.set(s, isDenial(err), isDenial(err)).listing

@@ -119,8 +119,10 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if err != nil {
 			return Content{}, "", err
 		}
-		s, err := f.readState(ctx)
-		if err != nil {
+		s, err := f.readStateAt(ctx, revision)
+		if err == ErrStale {
+			continue
+		} else if err != nil {
 			return Content{}, "", err
 		}
 		process := p.standing(last, revision)

@@ -6,6 +6,11 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // head is the value of state/head.
@@ -36,6 +41,8 @@ type state struct {
 
 	revision     int64
 	headRevision int64 // an older copy of the folder may contain a part of a release
+
+	lineageID lineage.ID // of the store from which a Participant has it; may be zero
 }
 
 func (f Folder) readState(ctx context.Context) (state, error) {
@@ -44,6 +51,24 @@ func (f Folder) readState(ctx context.Context) (state, error) {
 		return state{}, err
 	}
 	return stateOf(kvs, revision)
+}
+
+// readStateAt returns the state for a copy of the folder at a revision, or ErrStale if the store lacks that revision. The
+// latest state might come from a restored store, which knows nothing of a release that the copy contains in part.
+func (f Folder) readStateAt(ctx context.Context, revision int64) (state, error) {
+	if err := CheckFolder(f.Prefix); err != nil {
+		return state{}, err
+	}
+	request := kv.Prefix(f.key(stateKeys))
+	request.Revision = revision
+	r, err := f.Store.WithCallTimeout(f.Timeout).KV.Range(ctx, request)
+	switch {
+	case coord.Is(err, rpctypes.ErrFutureRev), coord.Is(err, rpctypes.ErrCompacted):
+		return state{}, ErrStale
+	case err != nil:
+		return state{}, err
+	}
+	return stateOf(r.Kvs, revision)
 }
 
 func stateOf(kvs []*mvccpb.KeyValue, revision int64) (state, error) {
