@@ -70,6 +70,7 @@ func (s *service) load(next settings) error {
 		w.broken(freshConfiguration, fmt.Errorf("%s: %w", p.name, err))
 	}
 	w.broken(containedReleases, w.releases.reached(next.version(), s.machine()))
+	w.releases.loaded.Store(next.version(), true)
 	_, isCandidate := w.releases.candidates.Load(next.version())
 	if s.original != "" {
 		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.version())) })
@@ -144,6 +145,7 @@ type releases struct {
 	// its command has ended.
 	candidates sync.Map
 
+	loaded        sync.Map     // the set of versions that any service has received
 	aborts        atomic.Int64 // increases when an abort begins, and when it ends
 	subfolderBusy atomic.Bool
 	cloned        atomic.Bool // machines may be plain readers, which see a release in several transactions
@@ -247,7 +249,13 @@ func (w *world) approve(ctx context.Context, version string, tried *atomic.Bool)
 		}
 		must(json.Unmarshal([]byte(output), &list))
 		for _, r := range list.Releases {
-			if r.Number == list.Rollout.Release && r.Message == version && list.Rollout.Awaits && pause.For(ctx, observeMin) {
+			if r.Number != list.Rollout.Release || r.Message != version || !list.Rollout.Awaits {
+				continue
+			}
+			if _, ok := w.releases.loaded.Load(version); !ok {
+				w.broken(containedReleases, fmt.Errorf("the first stage has confirmed the release %s, which no service has got", version))
+			}
+			if pause.For(ctx, observeMin) {
 				tried.Store(true)
 				_, err := w.operate(shopUser, "", "release approve %s %d", folderPrefix, r.Number)
 				w.logf("counted: approval, succeeded: %t", err == nil)
