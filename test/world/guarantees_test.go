@@ -16,7 +16,7 @@ type guarantee int
 
 const (
 	linearizableKeys   guarantee = iota + 1 // world.checkHistory
-	writesOnce                              // world.checkHistory
+	writesOnce                              // world.checkHistory, program.writeUntilFault
 	completeWatches                         // world.checkHistory, session.endWatch
 	oneLockHolder                           // lockHolders.acquired
 	jobsOnce                                // jobs.checkOnce

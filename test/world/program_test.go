@@ -126,61 +126,6 @@ func (p *program) watchAtRandom(ctx context.Context) error {
 	return nil
 }
 
-// meetFaults starts calls just before each fault, which the random load would rarely do: an enqueue, whose response may then
-// be lost, a watcher that has to resume before its first event, and a lease that ends together with those of the other programs.
-func (p *program) meetFaults(ctx context.Context) {
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case length := <-p.alerts:
-			if p.w.runs(jobsWorkload) {
-				calls.Go(func() { p.enqueueOne(ctx) })
-			}
-			if p.w.runs(keysWorkload) {
-				calls.Go(func() { p.watchFromNow(ctx, length+busyTime) })
-				calls.Go(func() { p.putExpiring(ctx) })
-			}
-		}
-	}
-}
-
-// expiringPrefix has keys that only the end of their leases deletes. Generated keys are usually overwritten before that.
-const expiringPrefix = "/shop/expiring/"
-
-func (p *program) putExpiring(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if lease, err := p.client.Grant(ctx, 3); err == nil {
-		_, _ = p.client.Put(ctx, p.w.newName(expiringPrefix), "", clientv3.WithLease(lease.ID)) // checkClientLeaks counts what is left
-	}
-}
-
-func (p *program) watchFromNow(ctx context.Context, length time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, length)
-	defer cancel()
-	via, g := newClientProtocol(p.client), p.w.history.latest()
-	s := p.newSession(shopUser, via)
-	q := s.generator(g, p.w.newRandom()).Watch()
-	q.StartRevision = 0
-	s.watchWithTwins(ctx, via, g, q, 0)
-}
-
-// alertPrograms announces a step to meetFaults, and waits for one or a few round trips.
-func (w *world) alertPrograms(length time.Duration) {
-	for _, name := range w.programNames() {
-		if p, err := w.program(name); err == nil {
-			select {
-			case p.alerts <- min(length, 2*ttl):
-			default:
-			}
-		}
-	}
-	time.Sleep(time.Duration(4+w.newRandom().IntN(20)) * w.latency())
-}
-
 func (p *program) enqueue(ctx context.Context) error {
 	p.w.load(ctx, time.Second, func(*rand.Rand) { p.enqueueOne(ctx) })
 	return nil

@@ -1,0 +1,105 @@
+package world
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+)
+
+// meetFaults starts calls just before each fault, which the random load would rarely do: writes, whose responses may then
+// be lost, a watcher that has to resume before its first event, and a lease that ends together with those of the other programs.
+func (p *program) meetFaults(ctx context.Context) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case length := <-p.alerts:
+			calls.Go(func() { p.writeUntilFault(ctx, p.putOnce) })
+			calls.Go(func() { p.writeUntilFault(ctx, p.grantOnce) })
+			if p.w.runs(jobsWorkload) {
+				calls.Go(func() { p.enqueueOne(ctx) })
+			}
+			if p.w.runs(keysWorkload) {
+				calls.Go(func() { p.watchFromNow(ctx, length+busyTime) })
+				calls.Go(func() { p.putExpiring(ctx) })
+			}
+		}
+	}
+}
+
+// writeUntilFault sends one write after the other, so that the announced fault interrupts one. Their deadline outlasts
+// most faults. write returns an error if it was executed twice.
+func (p *program) writeUntilFault(ctx context.Context, write func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*ttl)
+	defer cancel()
+	w := p.w
+	for end := w.now() + alertLatencies*w.latency(); w.now() < end; time.Sleep(w.latency()) {
+		w.broken(writesOnce, write(ctx))
+	}
+}
+
+func (p *program) putOnce(ctx context.Context) error {
+	value := p.w.newName("v")
+	r, err := p.client.Put(ctx, "/shop/once/"+p.name, value, clientv3.WithPrevKV())
+	if err == nil && string(r.PrevKv.GetValue()) == value {
+		return fmt.Errorf("a put of %s has replaced its own value: %v", p.name, r.PrevKv)
+	}
+	return nil
+}
+
+// grantOnce covers the writes that create no revision, and thus no event for the model.
+func (p *program) grantOnce(ctx context.Context) error {
+	id := 1<<40 + p.w.unique.Add(1)
+	_, err := cluster.Of(p.client.Etcd()).Store.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 3})
+	if coord.Is(err, rpctypes.ErrLeaseExist) {
+		return fmt.Errorf("a grant of %s has found its own lease %d", p.name, id)
+	}
+	return nil
+}
+
+// expiringPrefix has keys that only the end of their leases deletes. Generated keys are usually overwritten before that.
+const expiringPrefix = "/shop/expiring/"
+
+func (p *program) putExpiring(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if lease, err := p.client.Grant(ctx, 3); err == nil {
+		_, _ = p.client.Put(ctx, p.w.newName(expiringPrefix), "", clientv3.WithLease(lease.ID)) // checkClientLeaks counts what is left
+	}
+}
+
+func (p *program) watchFromNow(ctx context.Context, length time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, length)
+	defer cancel()
+	via, g := newClientProtocol(p.client), p.w.history.latest()
+	s := p.newSession(shopUser, via)
+	q := s.generator(g, p.w.newRandom()).Watch()
+	q.StartRevision = 0
+	s.watchWithTwins(ctx, via, g, q, 0)
+}
+
+// alertLatencies is the longest time between the announcement of a step and its begin, in units of world.latency.
+const alertLatencies = 24
+
+// alertPrograms announces a step to meetFaults, and waits for one or a few round trips.
+func (w *world) alertPrograms(length time.Duration) {
+	for _, name := range w.programNames() {
+		if p, err := w.program(name); err == nil {
+			select {
+			case p.alerts <- min(length, 2*ttl):
+			default:
+			}
+		}
+	}
+	time.Sleep(time.Duration(4+w.newRandom().IntN(alertLatencies-4)) * w.latency())
+}
