@@ -31,7 +31,8 @@
 // A schedule is a setup and bursts of steps. generate derives one from a seed, with random subsets of the actions and of
 // the workloads. A target may be a role, such as the leader, the holder of the lock or the canary, which is resolved when
 // the step begins. A step that needs a rollout starts one, and one that needs a spare member waits for it. The next burst
-// begins when the checks of the last one have passed, because idle time costs as much CPU time as any other.
+// begins when the checks of the last one have passed, because idle time costs as much CPU time as any other. Most runs end
+// with a scene, which is a burst of steps that fit together, such as a compaction while the holder of the lock is cut off.
 //
 // When a run fails, the test removes steps while the same guarantee still breaks, and prints the result. Save it in
 // testdata to make it a regression test. A seed repeats the schedule, but not the order of goroutines, so a failure may

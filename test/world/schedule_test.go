@@ -149,12 +149,16 @@ func generate(seed uint64, names []string) schedule {
 		g.drawActions()
 	}
 	g.actions = slices.DeleteFunc(g.actions, func(a action) bool { return !g.allows(a) })
-	for burst := range 2 + g.random.IntN(4) {
+	bursts := 2 + g.random.IntN(4)
+	for burst := range bursts {
 		at := between(g.random, time.Second, 2*time.Second)
 		for range pick(g.random, []int{1, 1, 2, 3, 4, 5, 6}) {
 			g.addStep(burst, at)
 			at += between(g.random, 0, pick(g.random, []time.Duration{100 * time.Millisecond, 2 * time.Second, 6 * time.Second}))
 		}
+	}
+	if len(names) == 0 {
+		g.addScene(bursts)
 	}
 	return g.schedule
 }
@@ -231,13 +235,17 @@ func (g *generator) addStep(burst int, at time.Duration) {
 	a := pick(g.random, g.actions)
 	s := step{At: duration(at), Burst: burst, Action: a.name, For: duration(g.drawLength()), Held: a.inject != nil && g.chance(40)}
 	if len(a.targets) > 0 {
-		s.Target = pick(g.random, slices.DeleteFunc(slices.Clone(a.targets), func(t string) bool { return !g.hasTarget(t) }))
+		s.Target = g.drawTarget(a.targets)
 	}
 	s.InRollout = lastWord(s.Target) == canaryRole || g.runs(folderWorkload) && g.chance(a.rollout)
 	g.Steps = append(g.Steps, s)
 	if a.name == breakForGood && namesMember(s.Target) { // no member is left to spare
 		g.actions = slices.DeleteFunc(g.actions, func(a action) bool { return a.spare || a.name == breakForGood })
 	}
+}
+
+func (g *generator) drawTarget(targets []string) string {
+	return pick(g.random, slices.DeleteFunc(slices.Clone(targets), func(t string) bool { return !g.hasTarget(t) }))
 }
 
 // drawLength returns the length of a step: around an election, or on either side of a TTL. In a long run, it may be beyond

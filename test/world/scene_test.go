@@ -1,0 +1,54 @@
+package world
+
+import "time"
+
+// A scene is a burst whose steps are chosen to fit together. Some paths need three events in the right order, which
+// independent steps would produce once in hundreds of runs.
+type scene func(g *generator, length time.Duration) []step
+
+// addScene appends a scene to two runs of three, without the steps that the setup does not allow. Its main fault outlasts
+// the TTLs, and the time for which a client repeats a write.
+func (g *generator) addScene(burst int) {
+	if g.chance(33) {
+		return
+	}
+	scenes := []scene{absence, absence, absence, lostMajority}
+	if g.runs(folderWorkload) {
+		scenes = append(scenes, lostCanary, lostCanary)
+	}
+	for _, s := range pick(g.random, scenes)(g, between(g.random, ttl+3*time.Second, 2*ttl)) {
+		if g.allows(actionNamed(s.Action)) {
+			s.At, s.Burst = s.At+duration(time.Second), burst
+			g.Steps = append(g.Steps, s)
+		}
+	}
+}
+
+// absence lets a machine return to a changed cluster: another program has died, the folder has a new release, and the history
+// of both is compacted.
+func absence(g *generator, length time.Duration) []step {
+	targets := []string{holderRole, holderRole, holderRole, workerRole, pick(g.random, programNames), proxyName, followerRole}
+	return []step{
+		{Action: pick(g.random, []string{"cut-off", "freeze"}), Target: g.drawTarget(targets), For: duration(length)},
+		{At: duration(time.Second), Action: "kill", Target: pick(g.random, programNames), For: duration(length + time.Second), Held: true},
+		{At: duration(2 * time.Second), Action: "roll-back", Target: "1"},
+		{At: duration(length - 2*time.Second), Action: "compact"},
+	}
+}
+
+// lostMajority strikes two members at almost the same time, while clients stay connected to the third.
+func lostMajority(g *generator, length time.Duration) (steps []step) {
+	for _, i := range g.random.Perm(len(memberNames))[:2] {
+		fault := pick(g.random, []string{"kill", "freeze", "cut-off", "isolate"})
+		steps = append(steps, step{Action: fault, Target: memberNames[i], For: duration(length)})
+	}
+	return steps
+}
+
+// lostCanary retries a bad release while the machine that has got it is silent.
+func lostCanary(g *generator, length time.Duration) []step {
+	return []step{
+		{Action: "retried-release", Target: pick(g.random, []string{hangingRelease, crashingRelease})},
+		{At: duration(time.Second), Action: pick(g.random, []string{"kill", "cut-off"}), Target: canaryRole, For: duration(length + ttl)},
+	}
+}
