@@ -91,8 +91,9 @@ func (p *program) watchFromNow(ctx context.Context, length time.Duration) {
 // alertLatencies is the longest time between the announcement of a step and its begin, in units of world.latency.
 const alertLatencies = 24
 
-// alertPrograms announces a step to meetFaults, and waits for one or a few round trips.
+// alertPrograms announces a step to meetFaults, starts an edit of the folder, and waits for one or a few round trips.
 func (w *world) alertPrograms(length time.Duration) {
+	w.running.Go(w.editUnlessLagging)
 	for _, name := range w.programNames() {
 		if p, err := w.program(name); err == nil {
 			select {

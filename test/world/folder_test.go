@@ -107,6 +107,14 @@ func (s settings) checkWhole() error {
 	return nil
 }
 
+// editUnlessLagging edits the folder unless a machine that should be current is not. The edit would hide that the machine has
+// missed the previous one, or keep a slow one from ever catching up.
+func (w *world) editUnlessLagging() {
+	if !w.folderLags.Load() || w.isOut() {
+		w.editFolder()
+	}
+}
+
 // editFolder changes the folder without a release, so that a stale copy differs.
 func (w *world) editFolder() {
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
@@ -127,7 +135,7 @@ func (w *world) editFolder() {
 // "release list" advises.
 func (w *world) maintainFolder() {
 	w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) {
-		w.editFolder()
+		w.editUnlessLagging()
 		for _, prefix := range []string{folderPrefix, subfolderPrefix} {
 			if number := w.unfinishedRelease(prefix); number != 0 {
 				w.operate(shopUser, "", "release rollback %s %d", prefix, number)
@@ -148,51 +156,6 @@ func (w *world) unfinishedRelease(prefix string) int64 {
 		return list.Current
 	}
 	return 0
-}
-
-// configurationCheck returns a check that each service has the content of the folder, or a current candidate.
-//
-// While a fault slows the cluster down, the next edit may always come before the last machine has caught up. It is then
-// enough that each machine has a content which the check has read since it began to fail.
-func (w *world) configurationCheck() func() error {
-	var contents []settings
-	return func() error {
-		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-		defer cancel()
-		list, err := w.observer.Get(ctx, folderPrefix, clientv3.WithPrefix())
-		if err != nil {
-			return err
-		}
-		if !w.isDisturbed() {
-			contents = nil
-		}
-		contents = append(contents, settingsOf(folderPrefix, list.Kvs))
-		if err := w.checkServices(contents); err != nil {
-			return err
-		}
-		contents = nil
-		return nil
-	}
-}
-
-// checkServices returns an error unless each service has one of the contents, or the last one with a current candidate.
-func (w *world) checkServices(contents []settings) error {
-	for name, p := range w.services() {
-		if w.machines[name].isExcused() {
-			continue
-		}
-		if p == nil || p.service.loaded.Load() == nil {
-			return fmt.Errorf("%s has no configuration", name)
-		}
-		got := *p.service.loaded.Load()
-		if slices.ContainsFunc(contents, func(s settings) bool { return maps.Equal(got, s) }) {
-			continue
-		}
-		if err := w.checkSettings(name, got, contents[len(contents)-1]); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // checkSettings returns an error unless a machine has the whole content of the folder, or that with a current candidate.

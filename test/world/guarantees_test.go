@@ -22,7 +22,7 @@ const (
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
 	progress                                // world.checkPrograms, runRoutine, world.startProbes
-	freshConfiguration                      // world.configurationCheck, world.checkNoRolloutFromBefore
+	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkQuota
@@ -47,7 +47,7 @@ type recovery struct {
 func (w *world) clientRecoveries() []recovery {
 	all := []recovery{{progress, w.checkPrograms}}
 	if w.runs(folderWorkload) {
-		all = append(all, recovery{freshConfiguration, w.configurationCheck()})
+		all = append(all, recovery{freshConfiguration, w.checkConfiguration})
 	}
 	if w.runs(registryWorkload) {
 		all = append(all, recovery{freshDiscovery, w.checkDiscovery})
@@ -127,6 +127,9 @@ func (w *world) awaitRecovery() {
 
 // checkBurst checks the guarantees after a burst.
 func (w *world) checkBurst() {
+	if w.runs(folderWorkload) { // before the next edit
+		w.awaitRecovered(recovery{freshConfiguration, w.checkConfiguration}, w.isOut)
+	}
 	w.awaitRecovery()
 	w.checkHistory()
 	w.broken(jobsOnce, w.jobs.checkOnce())

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
@@ -405,4 +407,28 @@ func (w *world) services() map[string]*process {
 		}
 	}
 	return all
+}
+
+// checkConfiguration returns an error unless each service has the content of the folder, or a current candidate.
+func (w *world) checkConfiguration() (err error) {
+	defer func() { w.folderLags.Store(err != nil) }()
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	list, err := w.observer.Get(ctx, folderPrefix, clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	folder := settingsOf(folderPrefix, list.Kvs)
+	for name, p := range w.services() {
+		if w.machines[name].isExcused() {
+			continue
+		}
+		if p == nil || p.service.loaded.Load() == nil {
+			return fmt.Errorf("%s has no configuration", name)
+		}
+		if err := w.checkSettings(name, *p.service.loaded.Load(), folder); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -48,7 +48,7 @@ func releaseSeries(w *world, count string, _ time.Duration) {
 		}
 		faults.Wait()
 		w.await(progress, recoveryTime, w.checkMembers)
-		w.await(freshConfiguration, recoveryTime, w.configurationCheck())
+		w.await(freshConfiguration, recoveryTime, w.checkConfiguration)
 	}
 }
 

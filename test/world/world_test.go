@@ -78,6 +78,7 @@ type world struct {
 	resting     atomic.Bool  // the load is stopped
 	visitors    atomic.Int64 // the number of those that run
 	overloaded  atomic.Bool  // the first program reports that it is not healthy
+	folderLags  atomic.Bool  // the last check of the configuration has failed
 	lostClient  atomic.Bool  // a machine other than a member is broken for good
 	password    atomic.Int64 // the number of the team's current password
 	unique      atomic.Int64
