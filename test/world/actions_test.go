@@ -216,8 +216,8 @@ func isolate(m *machine) (end func()) {
 
 // separate separates a member from one other member.
 func separate(m *machine) (end func()) {
-	next := memberNames[(slices.Index(memberNames, m.name)+1)%len(memberNames)]
-	return m.Separate(m.w.machines[next].Host)
+	next := m.w.machines[memberNames[(slices.Index(memberNames, m.name)+1)%len(memberNames)]]
+	return both(m.Separate(next.Host), raise(&next.parted))
 }
 
 func freeze(m *machine) (end func())    { return both(m.Freeze(), raise(&m.freezes)) }

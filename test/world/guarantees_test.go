@@ -57,7 +57,7 @@ func (w *world) clientRecoveries() []recovery {
 
 func (w *world) recoveries() []recovery {
 	return append(w.clientRecoveries(), recovery{progress, func() error {
-		return w.checkServing(func(m *machine) bool { return m.isExcused() || m.down.Load() > 0 })
+		return w.checkServing(func(m *machine) bool { return m.isExcused() || m.down.Load() > 0 || m.parted.Load() > 0 })
 	}})
 }
 

@@ -37,6 +37,7 @@ type machine struct {
 	stalls  atomic.Int64            // while positive, the callbacks of programs block
 	freezes atomic.Int64            // while positive, the loops of a member block
 	lags    atomic.Int64            // while positive, a member applies slowly
+	parted  atomic.Int64            // while positive, a member cannot reach a peer, and cannot start if that one leads
 	faults  atomic.Int64            // the number in progress that have struck this machine
 	mutes   atomic.Int64            // the number of those that let no request out
 	lost    atomic.Bool             // the machine is broken for good
