@@ -16,6 +16,9 @@ func (g *generator) addScene(burst int) {
 	if g.runs(folderWorkload) {
 		scenes = append(scenes, lostCanary, lostCanary)
 	}
+	if hasPrograms(g.schedule) && g.runs(registryWorkload) {
+		scenes = append(scenes, lostInstance)
+	}
 	for _, s := range pick(g.random, scenes)(g, between(g.random, ttl+3*time.Second, 2*ttl)) {
 		if g.allows(actionNamed(s.Action)) {
 			s.At, s.Burst = s.At+duration(time.Second), burst
@@ -25,10 +28,11 @@ func (g *generator) addScene(burst int) {
 }
 
 // absence lets a machine return to a changed cluster: another program has died, the folder has a new release, and the history
-// of both is compacted.
+// of both is compacted. Meanwhile a script competes for the lock and the jobs.
 func absence(g *generator, length time.Duration) []step {
 	targets := []string{holderRole, holderRole, holderRole, workerRole, pick(g.random, programNames), proxyName, followerRole}
 	return []step{
+		{Action: "script", Target: pick(g.random, combine([]string{"api", "gateway"}, []string{memberNames[0], proxyName}))},
 		{Action: pick(g.random, []string{"cut-off", "freeze"}), Target: g.drawTarget(targets), For: duration(length)},
 		{At: duration(time.Second), Action: "kill", Target: pick(g.random, programNames), For: duration(length + time.Second), Held: true},
 		{At: duration(2 * time.Second), Action: "roll-back", Target: "1"},
@@ -51,4 +55,10 @@ func lostCanary(g *generator, length time.Duration) []step {
 		{Action: "retried-release", Target: pick(g.random, []string{hangingRelease, crashingRelease})},
 		{At: duration(time.Second), Action: pick(g.random, []string{"kill", "cut-off"}), Target: canaryRole, For: duration(length + ttl)},
 	}
+}
+
+// lostInstance is a single fault that lasts long enough for expectRemoval.
+func lostInstance(g *generator, _ time.Duration) []step {
+	fault := pick(g.random, []string{"kill", "freeze", "cut-off"})
+	return []step{{Action: fault, Target: pick(g.random, programNames), For: duration(removalTime + 3*time.Second)}}
 }

@@ -164,10 +164,11 @@ func (s script) lockAPI(ctx context.Context) (grant, func(context.Context), erro
 
 const queuePath = "/api/v1/queues/" + queueName
 
-// enqueue adds jobs, and repeats a request that fails with the same idempotency key.
+// enqueue adds jobs, and repeats a request that fails with the same idempotency key. It ignores half of the first responses,
+// as if they were lost.
 func (s script) enqueue(ctx context.Context) {
 	w := s.w
-	w.repeat(ctx, 2*time.Second, func(*rand.Rand) {
+	w.repeat(ctx, 2*time.Second, func(random *rand.Rand) {
 		body, era := w.newName("job"), w.era.Load()
 		w.jobs.withHeader.Add(1)
 		var job struct{ ID int64 }
@@ -177,6 +178,9 @@ func (s script) enqueue(ctx context.Context) {
 			return s.callJSON(ctx, "POST "+queuePath+"?attempts=1000", body, &job, "Idempotency-Key", body)
 		}
 		err := send()
+		if err == nil && random.IntN(2) == 0 {
+			err = send()
+		}
 		for err != nil && w.era.Load() == era && pause.For(ctx, time.Second) {
 			err = send()
 		}
