@@ -43,7 +43,7 @@ func (u *Upstream) sync(ctx context.Context) (known bool) {
 	}
 	if u.options.SyncInterval > 0 {
 		advertised, all := u.advertised(ctx, configured)
-		if known = known && all; len(advertised) > 0 {
+		if known = known && all; all || len(advertised) > 0 {
 			found = advertised
 		}
 	}
@@ -59,7 +59,7 @@ func (u *Upstream) sync(ctx context.Context) (known bool) {
 
 // advertised returns the client URLs in the cluster's member list, except those
 // of members that have a configured address. It returns false if some members
-// have not published theirs yet.
+// have not published theirs yet. If the request fails, it returns the URLs in use.
 func (u *Upstream) advertised(ctx context.Context, configured []string) (found []string, all bool) {
 	if u.Health() != nil {
 		return nil, false
@@ -67,7 +67,7 @@ func (u *Upstream) advertised(ctx context.Context, configured []string) (found [
 	list, err := pb.NewClusterClient(u).MemberList(ctx, &pb.MemberListRequest{})
 	if err != nil {
 		u.options.Logger.Debug("could not list the members", "error", err)
-		return nil, status.Code(err) != codes.Unavailable // without permission, another attempt is useless
+		return u.list(false), status.Code(err) != codes.Unavailable // without permission, another attempt is useless
 	}
 	known := map[uint64]bool{}
 	for _, m := range u.Members() {

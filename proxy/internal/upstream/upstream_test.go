@@ -55,6 +55,7 @@ type fake struct {
 	replicaURL  string   // the one among them that belongs to a read replica
 	lost        atomic.Bool
 	asked       atomic.Int64
+	removed     atomic.Int64 // the number of members at the end of urls that have been removed
 }
 
 func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -69,7 +70,7 @@ func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, 
 
 func (f *fake) MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	r := &pb.MemberListResponse{}
-	for i, url := range f.urls {
+	for i, url := range f.urls[:len(f.urls)-int(f.removed.Load())] {
 		r.Members = append(r.Members, &pb.Member{ID: uint64(i + 1), ClientURLs: []string{url}})
 		if url == f.replicaURL {
 			commandpb.MarkReplica(r.Members[i])
@@ -192,6 +193,17 @@ func TestReplicas_AreNotDiscovered(t *testing.T) {
 	if all := u.Members(); len(all) != 2 {
 		t.Errorf("the proxy uses %v", all)
 	}
+}
+
+func TestLastDiscoveredMember_IsForgottenAfterItsRemoval(t *testing.T) {
+	first, second := &fake{cluster: 1, id: 1}, &fake{cluster: 1, id: 2}
+	urls := []string{first.serve(t), second.serve(t)}
+	first.urls, second.urls = urls, urls
+	u := run(t, Options{Endpoints: urls[:1]})
+	wait.For(t, "two members", func() bool { return u.healthyMembers() == 2 })
+	first.removed.Store(1)
+	second.lost.Store(true)
+	wait.For(t, "one member", func() bool { return len(u.Members()) == 1 })
 }
 
 func TestUpstream_WithoutMembers(t *testing.T) {
