@@ -53,3 +53,11 @@ func TestRollBack_SurvivesACrashAtEachStep(t *testing.T) {
 		}
 	}
 }
+
+func TestNewName_IsUniqueAndOrdered(t *testing.T) {
+	for range 10 {
+		if first, second := newName(replacedPrefix), newName(replacedPrefix); first >= second {
+			t.Fatalf("%s follows %s", second, first)
+		}
+	}
+}

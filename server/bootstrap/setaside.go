@@ -22,8 +22,12 @@ const (
 	replacedPrefix  = datadir.Replaced
 )
 
-// newName returns the name of a new directory for earlier content.
-func newName(prefix string) string { return prefix + time.Now().UTC().Format("20060102T150405.000Z") }
+// newName returns the name of a new directory for earlier content. It waits for a new millisecond, since a rollback
+// that reused the name of its conversion would mix the logs of etcd and kvorum.
+func newName(prefix string) string {
+	time.Sleep(time.Millisecond)
+	return prefix + time.Now().UTC().Format("20060102T150405.000Z")
+}
 
 // isAuditLog reports whether a name is that of the audit log, or of one of its rotated files.
 func isAuditLog(name string) bool { return strings.HasPrefix(name, "audit") }
