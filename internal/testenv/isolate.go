@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -41,6 +42,9 @@ func init() {
 	runsTests := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.") })
 	if runsTests && (os.Getenv(isolatedVariable) == "" || os.Getenv(TierVariable) != "") {
 		isolate()
+		if selected() == quick {
+			debug.SetGCPercent(400) // its heaps are small, so the default collects every few megabytes
+		}
 	}
 }
 

@@ -80,7 +80,7 @@ func address(number int) netip.Addr { return netip.AddrFrom4([4]byte{127, 87, 1,
 func (c *cluster) add(name string, flags ...string) *member {
 	addr := address(1 + len(c.members))
 	m := &member{
-		c: c, host: c.network.Host(addr), name: name, firstDir: c.t.TempDir(),
+		c: c, host: c.network.Host(addr), name: name, firstDir: virtual.TempDir(c.t),
 		url: fmt.Sprintf("http://%s:379", addr), peerURL: fmt.Sprintf("http://%s:380", addr),
 	}
 	m.flags = append(m.identity().Flags("--unsafe-no-fsync", "--bcrypt-cost=4"), flags...)

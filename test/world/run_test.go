@@ -20,9 +20,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/harness/virtual"
 )
 
 var (
@@ -159,11 +159,8 @@ func execute(t *testing.T, s schedule) *failure {
 }
 
 func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
-	dir, err := os.MkdirTemp(memoryDirectory(), "kvorum-world-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
+	dir := virtual.TempDir(t)
+	defer os.RemoveAll(dir) // a reduction makes many runs in one test
 	if err := os.WriteFile(filepath.Join(dir, scheduleFile), []byte(s.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -202,15 +199,6 @@ func reportLog(t *testing.T, dir string, failed bool) {
 	if err != nil {
 		t.Error(err)
 	}
-}
-
-// memoryDirectory returns a tmpfs with enough space, or else "" for the usual temporary directory.
-func memoryDirectory() string {
-	const name = "/dev/shm"
-	if host.Look(name).DiskFree < 4<<30 {
-		return ""
-	}
-	return name
 }
 
 // TestChild is the child process of execute.
