@@ -78,6 +78,9 @@ var actions = []action{
 	{name: "restart-loop", targets: anyMachine, inject: restartLoop},
 	{name: "slow-network", targets: anyMachine, inject: slowNetwork},
 	{name: "slow-apply", targets: anyMember, inject: slowApply},
+	{name: "reset", targets: anyMachine, inject: resetConnections},
+	{name: "failing-calls", targets: append([]string{holderRole, holderRole}, programNames...), inject: failCalls},
+	{name: "failing-reloads", targets: slices.Concat(programNames[:1], agentNames), inject: failReloads, uses: folderOnly},
 	{name: "hang", targets: anyMachine, do: func(w *world, target string, _ time.Duration) { w.machines[target].Hang() }, harm: upset},
 	{name: "kill-all", do: killAll},
 	{name: "lose-disk", targets: anyMember, do: loseDisk, harm: upset, spare: true},
@@ -91,7 +94,7 @@ var actions = []action{
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: rollBack, harm: harmless, uses: folderOnly, evidence: "release rollback"},
 	{name: "apply-and-wait", do: applyAndWait, harm: harmless, uses: folderOnly, evidence: "apply"},
 	{name: "override", do: override, harm: harmless, uses: folderOnly, rollout: 80, calm: recoveryTime, evidence: "put"},
-	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease, harm: upset, uses: folderOnly},
+	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, invalidRelease, hangingRelease, crashingRelease}, do: retryRelease, harm: upset, uses: folderOnly},
 	{name: "subfolder-release", do: releaseSubfolder, harm: harmless, evidence: "apply"},
 	{name: "clone", targets: append([]string{canaryRole}, programNames...), do: clone, harm: harmless, uses: folderOnly, rollout: 50, calm: recentTime},
 	{name: "abort", do: abort, harm: harmless, uses: folderOnly, rollout: 100, evidence: "release abort"},
@@ -146,7 +149,9 @@ func (a action) perform(w *world, s step, isAlone bool) bool {
 		if isAlone && a.brief {
 			defer w.expectRemoval(m)()
 		}
-		time.Sleep(time.Duration(s.For))
+		time.Sleep(time.Duration(s.For) / 2)
+		w.running.Go(w.editUnlessLagging)
+		time.Sleep(time.Duration(s.For) / 2)
 		if s.Held {
 			w.awaitRecovery()
 			w.tally.add(checked+"recoveries during a fault", 1)

@@ -2,8 +2,11 @@ package world
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -68,12 +71,94 @@ func trespass(ctx context.Context, c *client.Client, random *rand.Rand) error {
 }
 
 // checkQuota returns an error if the careless team has more keys than its quota and its concurrent writes allow.
-func (w *world) checkQuota() error {
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
-	defer cancel()
+func (w *world) checkQuota(ctx context.Context) error {
 	list, err := w.observer.Get(ctx, "/"+carelessName+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err == nil && list.Count > 2*carelessKeysMax {
 		return fmt.Errorf("the careless team has %d keys, with a quota of %d", list.Count, carelessKeysMax)
 	}
 	return err
+}
+
+// checkTeams checks that a random server still enforces the grants and quotas after the faults.
+func (w *world) checkTeams() {
+	if !w.has(withPasswords) {
+		return
+	}
+	server := pick(w.newRandom(), w.surviving(append([]string{proxyName, proxyName}, memberNames...)))
+	_ = w.machines[carelessName].start().run(func(p *process) error {
+		ctx, cancel := context.WithTimeout(p.ctx, recoveryTime)
+		defer cancel()
+		checks := []func(){func() { p.exceedQuotas(ctx, server) }}
+		for _, request := range shopRequests {
+			checks = append(checks, func() { w.broken(separateTeams, p.trespassAt(ctx, server, request)) })
+		}
+		together(checks...)
+		return nil
+	})
+	w.eventually(separateTeams, w.checkQuota)
+}
+
+// shopRequests are HTTP requests for what the shop owns.
+var shopRequests = []string{
+	"GET /api/v1/folder?prefix=" + folderPrefix, "GET /api/v1/history?key=" + folderPrefix + "version",
+	"GET /api/v1/keys?prefix=" + folderPrefix, "GET /api/v1/releases?prefix=" + folderPrefix, "GET /api/v1/machines?prefix=" + folderPrefix,
+	"GET /v2/keys/?recursive=true", "DELETE /v2/keys/shop?recursive=true",
+	"GET /api/v1/services/" + serviceName, "GET /v1/health/service/" + serviceName, "DELETE /api/v1/services/" + serviceName + "/" + programNames[0],
+	"GET " + queuePath, "POST " + queuePath + "/take", "DELETE " + queuePath,
+	"GET /api/v1/locks/" + lockName, "POST /api/v1/locks/" + lockName,
+}
+
+// trespassAt returns an error if a request of the careless team succeeds. The shop reads first, which fills the server's caches.
+func (p *process) trespassAt(ctx context.Context, server *machine, request string) error {
+	if strings.HasPrefix(request, "GET ") {
+		_, _ = p.newHTTPClient(server, shopUser).call(ctx, request, "")
+	}
+	r, err := p.newHTTPClient(server, carelessName).call(ctx, request, "")
+	if err == nil && !strings.Contains(r.body, `"entries":[]`) { // a list omits what the user may not read
+		return fmt.Errorf("%s of the careless team succeeds at %s: %.500s", request, server.name, r.body)
+	}
+	if r.status == http.StatusForbidden || r.status == http.StatusUnauthorized {
+		p.w.tally.add(checked+"refusals of HTTP routes", 1)
+	}
+	return nil
+}
+
+// exceedQuotas leaks keys, leases and watchers until the server refuses them.
+func (p *process) exceedQuotas(ctx context.Context, server *machine) {
+	w, own := p.w, "/"+carelessName+"/"
+	c, err := p.connectPlain(ctx, carelessName, []string{server.url(clientPort)})
+	if err != nil {
+		return // other checks judge the server's availability
+	}
+	defer c.Close()
+	leak := func(what string, create func() (any, error)) func() {
+		return func() {
+			for range carelessKeysMax + 5 { // a member may lag behind the one that has responded last
+				if _, err := create(); err != nil {
+					return
+				}
+			}
+			w.broken(separateTeams, fmt.Errorf("the careless team has exceeded its quota of %s at %s", what, server.name))
+		}
+	}
+	var leases []clientv3.LeaseID
+	together(
+		leak("keys", func() (any, error) { return c.Txn(ctx).Then(clientv3.OpPut(w.newName(own), "")).Commit() }),
+		leak("leases", func() (any, error) {
+			lease, err := c.Grant(ctx, 60)
+			if err == nil {
+				leases = append(leases, lease.ID)
+			}
+			return lease, err
+		}),
+		leak("watchers", func() (any, error) {
+			if r := <-c.Watch(ctx, w.newName(own), clientv3.WithCreatedNotify()); !r.Created || r.Canceled || !server.isMember() {
+				return nil, errors.New("it is refused, or a proxy may spread it over the members")
+			}
+			return nil, nil
+		}),
+	)
+	for _, id := range leases {
+		_, _ = c.Revoke(ctx, id) // otherwise it expires
+	}
 }

@@ -2,6 +2,7 @@ package world
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"io/fs"
@@ -197,5 +198,30 @@ func (w *world) checkVoters() error {
 			return fmt.Errorf("the members are %s", list)
 		}
 		return err
+	})
+}
+
+// checkReplicas compares the hashes of the members' histories. The model knows only the generated keys, and sees a
+// difference only if a read meets it.
+func (w *world) checkReplicas() {
+	w.eventually(linearizableKeys, func(ctx context.Context) error {
+		revision, err := w.currentRevision()
+		if err != nil {
+			return err
+		}
+		time.Sleep(250 * time.Millisecond) // for all members to apply it
+		hashes := map[uint32][]string{}
+		for _, m := range w.surviving(memberNames) {
+			var r struct{ Hash uint32 }
+			c := w.observerProcess.newHTTPClient(m, rootUser)
+			if err := c.callJSON(ctx, "POST /v3/maintenance/hashkv", fmt.Sprintf(`{"revision":%d}`, revision), &r); err != nil {
+				return err
+			}
+			hashes[r.Hash] = append(hashes[r.Hash], m.name)
+		}
+		if len(hashes) > 1 || hashes[0] != nil {
+			return fmt.Errorf("the hashes at revision %d are %v", revision, hashes)
+		}
+		return nil
 	})
 }

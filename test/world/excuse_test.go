@@ -24,6 +24,7 @@ func (w *world) disturb(h harm) (end func()) {
 	return func() {
 		w.changed.Store(int64(w.now()))
 		w.calmSince.Store(int64(w.now()))
+		w.folderLags.Store(w.runs(folderWorkload))
 		lower()
 	}
 }

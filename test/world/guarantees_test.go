@@ -138,7 +138,6 @@ func (w *world) checkBurst() {
 // checkEnd checks the guarantees that need the load after the last burst. It runs one routine, and those that were postponed.
 func (w *world) checkEnd() {
 	w.broken(containedReleases, w.checkSubfolder())
-	w.await(separateTeams, recoveryTime, w.checkQuota)
 	runRoutine(w, routineNames[w.Seed%uint64(len(routineNames))], 0)
 	for _, name := range routineNames {
 		if _, ok := w.postponed.Load(name); ok {

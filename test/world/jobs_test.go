@@ -15,7 +15,8 @@ type jobs struct {
 	mu  sync.Mutex
 	all map[string]*job
 
-	withHeader atomic.Int64 // the number that had only an Idempotency-Key
+	withOwnKey atomic.Int64 // the number whose idempotency key the producer has chosen
+	blocked    atomic.Bool  // no handler returns
 }
 
 type job struct {
@@ -66,10 +67,10 @@ func (js *jobs) where(holds func(*job) bool) (bodies []string) {
 }
 
 // remembered returns the number of jobs for which Enqueue has left a key and a lease, which deduplicate for two minutes.
-// Those of a job with only an Idempotency-Key last for half an hour, which exceeds a run.
+// Those of a job with the producer's own key last for ten minutes or more, which exceeds a run.
 func (js *jobs) remembered() int {
 	recent := js.where(func(j *job) bool { return j.acknowledged && time.Since(j.added) < 2*time.Minute })
-	return len(recent) + int(js.withHeader.Load())
+	return len(recent) + int(js.withOwnKey.Load())
 }
 
 func (js *jobs) checkOnce() error {
@@ -90,6 +91,28 @@ func (js *jobs) doneCheck() func() error {
 		}
 		return nil
 	}
+}
+
+// checkWorkers blocks all handlers until each program runs as many as it may. Otherwise the others would do the jobs of a
+// worker that has stopped.
+func (w *world) checkWorkers() {
+	if !w.runs(jobsWorkload) {
+		return
+	}
+	w.jobs.blocked.Store(true)
+	defer w.jobs.blocked.Store(false)
+	w.eventually(progress, func(ctx context.Context) (err error) {
+		for _, name := range w.programNames() {
+			m := w.machines[name]
+			if n := int(m.duties.jobs.Load()); n != m.concurrency() && !m.isExcused() {
+				if p, err := w.program(name); err == nil {
+					p.own(func() { p.enqueueOne(ctx) })
+				}
+				err = fmt.Errorf("%s handles %d jobs at a time instead of %d", name, n, m.concurrency())
+			}
+		}
+		return err
+	})
 }
 
 // lockHolders remembers the last holder of the lock.

@@ -35,6 +35,7 @@ type machine struct {
 
 	down    atomic.Int64            // while positive, the supervisor starts no process
 	stalls  atomic.Int64            // while positive, the callbacks of programs block
+	rejects atomic.Int64            // while positive, the service loads no further settings
 	freezes atomic.Int64            // while positive, the loops of a member block
 	lags    atomic.Int64            // while positive, a member applies slowly
 	parted  atomic.Int64            // while positive, a member cannot reach a peer, and cannot start if that one leads
@@ -45,6 +46,7 @@ type machine struct {
 	starts  atomic.Int64            // the number of processes so far
 	current atomic.Pointer[process] // the supervisor's latest process
 
+	callFault atomic.Pointer[callFault]
 	duties    duties
 	processes sync.Map // the set of *process that run
 }
@@ -71,7 +73,8 @@ func (m *machine) logf(format string, args ...any) {
 // route returns the proxy or balancer through which the machine's clients reach the cluster, or nil.
 func (m *machine) route() *machine {
 	switch w := m.w; {
-	case m.name == programNames[2] && !w.has(withFleet), m.name == proxyProbeName, strings.HasPrefix(m.name, "poller"):
+	case m.name == programNames[2] && !w.has(withFleet), m.name == proxyProbeName, m.name == idlerName && w.Seed%2 == 0,
+		strings.HasPrefix(m.name, "poller"):
 		return w.machines[proxyName]
 	case (m.name == programNames[1] || m.name == agentNames[1]) && w.hasBalancer():
 		return w.machines[balancerName]
@@ -206,7 +209,7 @@ func (m *machine) live() *process {
 
 // connect returns a client of the process.
 func (p *process) connect(user string) *client.Client {
-	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx)}
+	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx), DialOptions: p.callFaultOptions()}
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
 	}

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	recipe "github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
 	"github.com/kvorum/kvorum/test/internal/model"
 )
 
@@ -134,7 +137,16 @@ func (p *program) enqueue(ctx context.Context) error {
 func (p *program) enqueueOne(ctx context.Context) {
 	w := p.w
 	body, era := w.newName("job"), w.era.Load()
-	id, err := p.client.Enqueue(ctx, queueName, []byte(body), &client.EnqueueOptions{Attempts: 1000})
+	o := &client.EnqueueOptions{Attempts: 1000}
+	switch random := w.newRandom(); random.IntN(8) {
+	case 0:
+		o.Delay = between(random, time.Second, 3*time.Second)
+	case 1:
+		o.IdempotencyKey = body
+		w.jobs.withOwnKey.Add(1)
+		_, _ = p.client.Enqueue(ctx, queueName, []byte(body), o) // as if the program had crashed before it saw the result
+	}
+	id, err := p.client.Enqueue(ctx, queueName, []byte(body), o)
 	w.jobs.enqueued(body, id, err == nil, w.outlasts(era))
 	if err == nil {
 		p.succeed("enqueue")
@@ -145,23 +157,50 @@ func (p *program) enqueueOne(ctx context.Context) {
 func (p *program) work(ctx context.Context) error {
 	return p.client.Work(ctx, queueName, func(ctx context.Context, j client.Job) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, false)
+		defer p.checkLoss(ctx, noLostJob)
 		if !p.act(ctx, workerRole, 200*time.Millisecond) || j.Attempt == 1 && j.ID%10 == 0 {
 			return errors.New("the job has failed")
 		}
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
-	}, &client.WorkOptions{TTL: ttl})
+	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
+}
+
+// concurrency returns the number of jobs that the machine's program handles at a time.
+func (m *machine) concurrency() int {
+	return 1 + (int(m.w.Seed%2)+slices.Index(programNames, m.name))%2
+}
+
+// checkLoss checks the context of a lock or a job. Only a restore deletes either, so the holder must stop by its own clock
+// before the cluster can tell it that its lease has ended.
+func (p *process) checkLoss(holding context.Context, g guarantee) {
+	if cause := context.Cause(holding); errors.Is(cause, tenure.ErrGone) && p.w.era.Load() == 0 {
+		p.w.broken(g, fmt.Errorf("%s has worked beyond its lease: %w", p.name, cause))
+	}
+}
+
+// acquire waits for the lock. During a burst, some calls give up early, and must leave no entry behind.
+func (p *program) acquire(ctx context.Context, random *rand.Rand) (*client.Lock, error) {
+	if p.w.striking.Load() && random.IntN(3) == 0 {
+		brief, cancel := context.WithTimeout(ctx, between(random, 0, pick(random, []time.Duration{40 * p.w.latency(), 2 * time.Second})))
+		defer cancel()
+		if l, err := p.client.Lock(brief, lockName, &client.LockOptions{TTL: ttl, NoWait: random.IntN(2) == 0}); err == nil {
+			return l, nil
+		}
+	}
+	return p.client.Campaign(ctx, lockName, p.name, &client.LockOptions{TTL: ttl})
 }
 
 func (p *program) lock(ctx context.Context) error {
 	w := p.w
 	w.repeat(ctx, time.Second, func(random *rand.Rand) {
 		era := w.era.Load()
-		l, err := p.client.Lock(ctx, lockName, &client.LockOptions{TTL: ttl})
+		l, err := p.acquire(ctx, random)
 		if err != nil {
 			return
 		}
 		defer l.Unlock() // after an error, the lock expires
+		defer p.checkLoss(l.Context(), oneLockHolder)
 		p.succeed("lock")
 		if w.era.Load() == era {
 			w.broken(oneLockHolder, w.lock.acquired(holder{p.process, l.Context(), l.Token(), era}))

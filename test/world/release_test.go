@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -76,6 +77,9 @@ func (s *service) load(next settings) error {
 	_, isCandidate := w.releases.candidates.Load(next.version())
 	if s.original != "" {
 		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.version())) })
+	}
+	if p.rejects.Load() > 0 && s.loaded.Load() != nil && kindOf(s.loaded.Load().version()) == goodRelease {
+		return errors.New("the service is busy")
 	}
 	switch kindOf(next.version()) {
 	case invalidRelease:
@@ -155,9 +159,10 @@ type releases struct {
 
 // A victim is the one machine that has got a bad version.
 type victim struct {
-	machine string
-	hasLeft bool // it has since stopped in order, perhaps before it could report a failure
-	retried bool // the version has since been applied again
+	machine  string
+	hasLeft  bool // it has since stopped in order, perhaps before it could report a failure
+	isBlamed bool // the record of a rollout has its failure
+	retried  bool // the version has since been applied again
 }
 
 // reached records that a machine got a version. Every rollout has a first stage of one machine, and only a retry may
@@ -168,7 +173,7 @@ func (r *releases) reached(version, machine string) error {
 	if version == "" || kindOf(version) == goodRelease {
 		return nil
 	}
-	if v := r.victims[version]; v != nil && v.machine != machine && !(v.hasLeft && v.retried) {
+	if v := r.victims[version]; v != nil && v.machine != machine && (!v.hasLeft || !v.retried || v.isBlamed) {
 		return fmt.Errorf("the release %s has reached %s and %s", version, v.machine, machine)
 	}
 	if r.victims == nil {
@@ -196,6 +201,18 @@ func (r *releases) retrying(version string) {
 	if v := r.victims[version]; v != nil {
 		v.retried = true
 	}
+}
+
+// blame records that the failure of a version is stored, and returns the machine that has got it, or "".
+func (r *releases) blame(version string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v := r.victims[version]
+	if v == nil {
+		return ""
+	}
+	v.isBlamed = true
+	return v.machine
 }
 
 // apply releases a version.
@@ -266,13 +283,21 @@ func (w *world) approve(ctx context.Context, version string, tried *atomic.Bool)
 	}
 }
 
+var reportedFailure = regexp.MustCompile(`rolled back in stage 1 .*(the service does not work|the settings are not valid)`)
+
 // retryRelease is a pipeline that applies a bad release three times. It stops after an abort, which is an operator's
-// decision, and after a restore, which may discard the record of the failure.
+// decision, and after a restore, which may discard the record of the failure. It may stop the machine that has failed.
 func retryRelease(w *world, kind string, length time.Duration) {
 	version, era, aborts := w.newName(kind), w.era.Load(), w.releases.aborts.Load()
-	for range 3 {
+	for attempt := range 3 {
 		w.releases.retrying(version)
-		w.logf("attempt: %v", w.rollOut(version, length))
+		err := w.rollOut(version, length)
+		w.logf("attempt: %v", err)
+		if attempt < 2 && reportedFailure.MatchString(fmt.Sprint(err)) {
+			if m := w.machines[w.releases.blame(version)]; m != nil && w.newRandom().IntN(2) == 0 {
+				defer m.strike(injections["stop"])()
+			}
+		}
 		time.Sleep(2 * time.Second)
 		if !w.outlasts(era) || w.releases.aborts.Load() != aborts {
 			break

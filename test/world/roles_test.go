@@ -99,7 +99,7 @@ func (d *duties) of(role string) *atomic.Int64 {
 func (w *world) findProgram(role string) *machine {
 	for _, name := range w.programNames() {
 		if m := w.machines[name]; m.duties.of(role).Load() > 0 && !m.lost.Load() {
-			m.duties.until.Store(int64(w.now() + between(w.newRandom(), 0, 2*ttl)))
+			m.duties.until.Store(int64(w.now() + between(w.newRandom(), 0, 3*ttl)))
 			return m
 		}
 	}
@@ -112,6 +112,8 @@ func (m *machine) act(ctx context.Context, role string, usual time.Duration) boo
 	w, length := m.w, usual
 	if random := w.newRandom(); w.striking.Load() && random.IntN(20) == 0 {
 		length = between(random, ttl/2, 3*ttl/2)
+	}
+	for role == workerRole && w.jobs.blocked.Load() && pause.For(ctx, 250*time.Millisecond) {
 	}
 	return pause.For(ctx, length) && pause.For(ctx, time.Duration(m.duties.until.Load())-w.now()) && m.awaitStall(ctx)
 }

@@ -12,9 +12,9 @@ func (g *generator) addScene(burst int) {
 	if g.chance(33) {
 		return
 	}
-	scenes := []scene{absence, absence, absence, lostMajority}
+	scenes := []scene{absence, absence, absence, lostMajority, flakiness, flakiness}
 	if g.runs(folderWorkload) {
-		scenes = append(scenes, lostCanary, lostCanary)
+		scenes = append(scenes, lostCanary, lostCanary, badRelease)
 	}
 	if hasPrograms(g.schedule) && g.runs(registryWorkload) {
 		scenes = append(scenes, lostInstance)
@@ -55,6 +55,20 @@ func lostCanary(g *generator, length time.Duration) []step {
 		{Action: "retried-release", Target: pick(g.random, []string{hangingRelease, crashingRelease})},
 		{At: duration(time.Second), Action: pick(g.random, []string{"kill", "cut-off"}), Target: canaryRole, For: duration(length + ttl)},
 	}
+}
+
+// badRelease retries a bad release without a fault, which might roll it back before it can do harm.
+func badRelease(g *generator, _ time.Duration) []step {
+	kinds := []string{invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease, fatalRelease}
+	return []step{{Action: "retried-release", Target: pick(g.random, kinds)}}
+}
+
+// flakiness strikes several clients at once, and ends without a later change that would repair what they have missed.
+func flakiness(g *generator, length time.Duration) (steps []step) {
+	for _, name := range []string{"failing-calls", "failing-calls", "failing-reloads"} {
+		steps = append(steps, step{Action: name, Target: g.drawTarget(actionNamed(name).targets), For: duration(length)})
+	}
+	return append(steps, step{Action: "reset", Target: pick(g.random, append([]string{proxyName}, programNames...)), For: duration(length)})
 }
 
 // lostInstance is a single fault that lasts long enough for expectRemoval.

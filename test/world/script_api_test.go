@@ -170,7 +170,7 @@ func (s script) enqueue(ctx context.Context) {
 	w := s.w
 	w.repeat(ctx, 2*time.Second, func(random *rand.Rand) {
 		body, era := w.newName("job"), w.era.Load()
-		w.jobs.withHeader.Add(1)
+		w.jobs.withOwnKey.Add(1)
 		var job struct{ ID int64 }
 		send := func() error {
 			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)

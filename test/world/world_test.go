@@ -78,7 +78,7 @@ type world struct {
 	resting     atomic.Bool  // the load is stopped
 	visitors    atomic.Int64 // the number of those that run
 	overloaded  atomic.Bool  // the first program reports that it is not healthy
-	folderLags  atomic.Bool  // the last check of the configuration has failed
+	folderLags  atomic.Bool  // the last check of the configuration has failed, or a fault has ended since
 	lostClient  atomic.Bool  // a machine other than a member is broken for good
 	password    atomic.Int64 // the number of the team's current password
 	unique      atomic.Int64
@@ -111,7 +111,7 @@ func newWorld(s schedule, dir string, log io.Writer) *world {
 	w.addMachines(fleetNames...)
 	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
 	w.addMachines(standbyName, migratorName, stragglerName)
-	w.addMachines(foreignName, readerName, directProbeName, proxyProbeName)
+	w.addMachines(foreignName, readerName, idlerName, directProbeName, proxyProbeName)
 	for _, limit := range knob.Limits {
 		limit.Lower(s.Limits[limit.Name])
 	}
@@ -122,7 +122,7 @@ func newWorld(s schedule, dir string, log io.Writer) *world {
 // run deploys the product, and executes the bursts. Each begins when the checks of the last one have passed.
 func (w *world) run() {
 	w.deploy()
-	stopMonitor := w.monitor()
+	stopMonitor, wakeIdler := w.monitor(), w.startIdler()
 	for _, steps := range w.bursts() {
 		w.striking.Store(true)
 		for _, s := range steps {
@@ -134,7 +134,7 @@ func (w *world) run() {
 		w.checkBurst()
 		w.awaitCalm(time.Duration(w.Pause))
 	}
-	w.checkEnd()
+	together(w.checkEnd, wakeIdler, w.checkWorkers, w.checkTeams, w.checkReplicas)
 	stopMonitor()
 	w.checkAtRest()
 	w.printTally()
@@ -252,6 +252,15 @@ func (w *world) await(g guarantee, limit time.Duration, check func() error) {
 	}
 }
 
+// eventually is await for a check that makes requests.
+func (w *world) eventually(g guarantee, check func(context.Context) error) {
+	w.await(g, recoveryTime, func() error {
+		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+		defer cancel()
+		return check(ctx)
+	})
+}
+
 // broken ends the process, unless err is nil.
 func (w *world) broken(g guarantee, err error) {
 	if err != nil {
@@ -314,6 +323,15 @@ func (w *world) load(ctx context.Context, mean time.Duration, do func(*rand.Rand
 		}
 		turn++
 	})
+}
+
+// together calls functions concurrently, and waits for them.
+func together(all ...func()) {
+	var running sync.WaitGroup
+	for _, f := range all {
+		running.Go(f)
+	}
+	running.Wait()
 }
 
 // must ends the run after an error of the test itself.

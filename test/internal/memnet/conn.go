@@ -132,7 +132,10 @@ func (c *conn) Write(p []byte) (int, error) {
 	if c.dialed {
 		c.owner.host.sent++
 	}
-	if len(p) > 0 {
+	if percent := c.owner.host.resets + c.peer.owner.host.resets; percent > 0 && c.lost.IsZero() && c.n.random.IntN(100) < percent {
+		c.close(syscall.ECONNRESET)
+		c.peer.close(syscall.ECONNRESET)
+	} else if len(p) > 0 {
 		c.send(bytes.Clone(p))
 	}
 	return len(p), nil

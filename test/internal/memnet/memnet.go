@@ -77,6 +77,7 @@ type Host struct {
 	n           *Network
 	addr        netip.Addr
 	cut, frozen int
+	resets      int // the percentage of writes that reset their connection
 	lastPort    uint16
 	sent        int
 	distance    time.Duration
@@ -113,6 +114,11 @@ func (h *Host) Freeze() (end func()) { return h.n.inject(func(delta int) { h.fro
 // Slow adds a further delay to each packet from or to the host.
 func (h *Host) Slow(by time.Duration) (end func()) {
 	return h.n.inject(func(delta int) { h.distance += time.Duration(delta) * by })
+}
+
+// Reset makes a percentage of the writes from or to the host reset their connection. Its unread bytes are lost.
+func (h *Host) Reset(percent int) (end func()) {
+	return h.n.inject(func(delta int) { h.resets += delta * percent })
 }
 
 // Hang drops all further packets of the host's connections, as a firewall does that has lost its state. New connections
