@@ -1,9 +1,13 @@
 package scenarios
 
 import (
+	"context"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/client"
 )
 
 // A member that replaces its disk is a learner at an address that all clients list.
@@ -24,6 +28,40 @@ func TestLearner_IsNotFloodedWithHealthChecks(t *testing.T) {
 		}
 		if usual, got := packetsWith(c.members[1]), packetsWith(learner); got > 2*usual {
 			t.Errorf("a client sends %d packets if it lists a learner, and otherwise %d", got, usual)
+		}
+	})
+}
+
+// A proxy or balancer may reach only a learner for a moment, as after a restore. A worker that starts at one is misconfigured.
+func TestLearner_EndsOnlyTheWorkThatBeginsThere(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		learner := c.add("learner", "--spare=1h", "--join="+strings.Join(c.all.Endpoints(), ","))
+		learner.start()
+		learner.awaitReady()
+		handle := func(context.Context, client.Job) error { return nil }
+		if err := c.program("", learner.url).Work(within(t), "q", handle, nil); err == nil {
+			t.Error("a worker that lists only a learner reports no error")
+		}
+
+		front, voter := netip.AddrPortFrom(address(99), 379), c.members[0]
+		lead := func(to *member) {
+			c.clients.Redirect(map[netip.AddrPort]netip.AddrPort{front: netip.MustParseAddrPort(strings.TrimPrefix(to.url, "http://"))})
+		}
+		lead(voter)
+		_, err := c.program("", c.members[1].url).Lock(within(t), "l", nil)
+		must(t, err)
+		p, ended := c.program("", "http://"+front.String()), make(chan error, 2)
+		go func() { ended <- p.Work(t.Context(), "q", handle, nil) }()
+		go func() {
+			_, err := p.Lock(t.Context(), "l", nil)
+			ended <- err
+		}()
+		time.Sleep(time.Second)
+		lead(learner)
+		voter.kill()
+		time.Sleep(8 * time.Second)
+		for range len(ended) {
+			t.Errorf("a call has ended: %v", <-ended)
 		}
 	})
 }

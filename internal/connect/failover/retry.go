@@ -54,6 +54,12 @@ func Transient(err error) bool {
 		is(rpctypes.ErrTooManyRequests) || is(rpctypes.ErrNotLeader)
 }
 
+// Interrupts is Transient for work that is already under way, which must also outlast ErrLearner: a proxy or balancer may reach
+// only a learner for a while. At the start of the work, that error more likely means a wrong endpoint.
+func Interrupts(err error) bool {
+	return Transient(err) || status.Convert(err).Message() == fault.LearnerUnsupported.Text
+}
+
 func isTimeout(err error) bool {
 	return status.Code(err) == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
 }

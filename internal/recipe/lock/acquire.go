@@ -97,8 +97,8 @@ type contender struct {
 	store coord.Store
 	grant Grant
 
-	patient    coord.Store // like store, but a call may take the whole TTL
-	readFailed bool        // the last read of the keys ahead
+	patient      coord.Store // like store, but a call may take the whole TTL
+	failingSince time.Time   // of the calls of look; zero after a success
 }
 
 // Acquire waits for a lock, and renews its lease meanwhile. Afterwards that is up to the caller; see Hold.
@@ -204,11 +204,10 @@ func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	older := byAge(c.Name, pb.RangeRequest_DESCEND, c.Limit)
 	older.MaxCreateRevision = c.grant.Token - 1
 	store := c.store
-	if c.readFailed { // the lease has been renewed since, so the store is slow rather than hung
+	if !c.failingSince.IsZero() { // the store may be slow rather than hung
 		store = c.patient
 	}
 	r, revision, err := kv.Read(ctx, store, kv.Get(c.grant.Key), kv.Range(older))
-	c.readFailed = err != nil
 	if err != nil {
 		return nil, err
 	}
@@ -252,18 +251,35 @@ func (c *contender) callTimeout() time.Duration {
 	return c.Timeout
 }
 
-// step renews the lease, creates the entry if necessary, and returns the keys ahead of it.
+// step renews the lease, and returns the result of look. A waiter for which look has failed for a whole TTL renews only after
+// a success. Otherwise it could block the lock indefinitely, without learning that it holds it.
 func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err error) {
-	if time.Since(c.grant.Renewed) > fresh {
-		err = c.renew(ctx)
+	if !c.failingSince.IsZero() && time.Since(c.failingSince) > c.grant.TTL {
+		_, err = c.look(ctx)
 	}
-	if err == nil && c.grant.Token == 0 {
-		err = c.enter(ctx)
+	if err == nil && time.Since(c.grant.Renewed) > fresh {
+		err = c.renew(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return c.ahead(ctx)
+	return c.look(ctx)
+}
+
+// look creates the entry if necessary, and returns the keys ahead of it.
+func (c *contender) look(ctx context.Context) (ahead []*mvccpb.KeyValue, err error) {
+	if c.grant.Token == 0 {
+		err = c.enter(ctx)
+	}
+	if err == nil {
+		ahead, err = c.ahead(ctx)
+	}
+	if err == nil {
+		c.failingSince = time.Time{}
+	} else if c.failingSince.IsZero() {
+		c.failingSince = time.Now()
+	}
+	return ahead, err
 }
 
 func (c *contender) wait(ctx context.Context) error {
@@ -276,7 +292,7 @@ func (c *contender) wait(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case failover.Transient(err) && left > 0:
+		case failover.Interrupts(err) && left > 0:
 			retry.Wait(ctx)
 			continue
 		case err != nil:

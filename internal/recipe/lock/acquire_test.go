@@ -303,3 +303,19 @@ func TestAcquire_SucceedsOnASlowNetwork(t *testing.T) {
 		})
 	}
 }
+
+func TestAcquire_StopsRenewingAnEntryThatItCannotRead(t *testing.T) {
+	withStore(t, func(t *testing.T, s *memstore.Store) {
+		startWaiter(t, s.Client(func(c memstore.Call) error {
+			if err := c.Execute(); !strings.HasSuffix(c.Method, "Txn") {
+				return err
+			}
+			return rpctypes.ErrGRPCTimeout
+		}), Request{Name: "l"})
+		next := startWaiter(t, s.Store, Request{Name: "l"})
+		time.Sleep(3 * ttl)
+		if !next.holds() {
+			t.Error("a waiter whose transactions time out blocks the lock")
+		}
+	})
+}

@@ -113,7 +113,7 @@ func (w *writer) retry(ctx context.Context, attempt func() error) error {
 	var backoff pause.Backoff
 	for began := time.Now(); ; {
 		err := attempt()
-		mayPass := failover.Transient(err) || coord.Is(err, rpctypes.ErrCompacted)
+		mayPass := failover.Transient(err) || (w.tenure != nil && failover.Interrupts(err)) || coord.Is(err, rpctypes.ErrCompacted)
 		isLost := w.tenure != nil && w.tenure.Err() != nil
 		if !mayPass || isLost || time.Since(began) > retryMax || !backoff.Wait(ctx) {
 			return err

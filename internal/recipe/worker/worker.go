@@ -73,7 +73,7 @@ type Job struct {
 
 func (w *Worker) loop(ctx context.Context) error {
 	var retry pause.Backoff
-	for w.streak.wait(ctx) {
+	for mayPass := failover.Transient; w.streak.wait(ctx); mayPass = failover.Interrupts {
 		j, err := w.take(ctx)
 		switch {
 		case j != nil:
@@ -82,7 +82,7 @@ func (w *Worker) loop(ctx context.Context) error {
 				return err
 			}
 		case ctx.Err() != nil:
-		case failover.Transient(err) && !w.Drain:
+		case mayPass(err) && !w.Drain:
 			if w.outage.Add(err) {
 				w.Logf("cannot take jobs, retrying: %v", err)
 			}
@@ -190,7 +190,7 @@ func (w *Worker) report(ctx context.Context, j *Job, method, suffix string, quer
 	var retry pause.Backoff
 	for {
 		r, err := w.onClaim(ctx, j, method, suffix, query)
-		if errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {
+		if errors.Is(err, tenure.ErrGone) || !failover.Interrupts(err) || !retry.Wait(ctx) {
 			return r, err
 		}
 	}
