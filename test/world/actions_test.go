@@ -91,6 +91,7 @@ var actions = []action{
 	{name: "foreign-cluster", targets: []string{"alone", "outage"}, do: runForeignCluster, harm: harmless, fits: hasFormerAddress, evidence: "foreign-cluster"},
 
 	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease}, do: release, harm: harmless, uses: folderOnly},
+	{name: "picky-release", do: releasePicky, harm: harmless, uses: folderOnly, evidence: "picky-release"},
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: rollBack, harm: harmless, uses: folderOnly, evidence: "release rollback"},
 	{name: "apply-and-wait", do: applyAndWait, harm: harmless, uses: folderOnly, evidence: "apply"},
 	{name: "override", do: override, harm: harmless, uses: folderOnly, rollout: 80, calm: recoveryTime, evidence: "put"},

@@ -88,7 +88,15 @@ func (w *world) checkTeams() {
 	_ = w.machines[carelessName].start().run(func(p *process) error {
 		ctx, cancel := context.WithTimeout(p.ctx, recoveryTime)
 		defer cancel()
-		checks := []func(){func() { p.exceedQuotas(ctx, server) }}
+		c, err := p.connectPlain(ctx, carelessName, []string{server.url(clientPort)})
+		if err != nil {
+			return err // other checks judge the server's availability
+		}
+		defer c.Close()
+		checks := []func(){func() {
+			w.broken(separateTeams, w.trespassOnRunning(ctx, c))
+			w.exceedQuotas(ctx, c, server)
+		}}
 		for _, request := range shopRequests {
 			checks = append(checks, func() { w.broken(separateTeams, p.trespassAt(ctx, server, request)) })
 		}
@@ -123,14 +131,28 @@ func (p *process) trespassAt(ctx context.Context, server *machine, request strin
 	return nil
 }
 
-// exceedQuotas leaks keys, leases and watchers until the server refuses them.
-func (p *process) exceedQuotas(ctx context.Context, server *machine) {
-	w, own := p.w, "/"+carelessName+"/"
-	c, err := p.connectPlain(ctx, carelessName, []string{server.url(clientPort)})
-	if err != nil {
-		return // other checks judge the server's availability
+// trespassOnRunning returns an error if the careless team can join a watch of the shop, or revoke one of its leases.
+func (w *world) trespassOnRunning(ctx context.Context, c *clientv3.Client) error {
+	for _, prefix := range []string{keysPrefix, folderPrefix} {
+		if r := <-c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()); r.Created && !r.Canceled {
+			return fmt.Errorf("the careless team watches %s", prefix)
+		}
 	}
-	defer c.Close()
+	for _, prefix := range []string{lockName, "/kvorum/services/" + serviceName, "/kvorum/reports/" + folderPrefix} {
+		list, err := w.observer.Get(ctx, prefix, clientv3.WithFirstCreate()...)
+		if err != nil || len(list.Kvs) == 0 || list.Kvs[0].Lease == 0 {
+			continue
+		}
+		if _, err := c.Revoke(ctx, clientv3.LeaseID(list.Kvs[0].Lease)); err == nil {
+			return fmt.Errorf("the careless team has revoked the lease of %s", list.Kvs[0].Key)
+		}
+	}
+	return nil
+}
+
+// exceedQuotas leaks keys, leases and watchers until the server refuses them.
+func (w *world) exceedQuotas(ctx context.Context, c *clientv3.Client, server *machine) {
+	own := "/" + carelessName + "/"
 	leak := func(what string, create func() (any, error)) func() {
 		return func() {
 			for range carelessKeysMax + 5 { // a member may lag behind the one that has responded last

@@ -117,10 +117,11 @@ func (i idler) resolve() (check func()) {
 }
 
 func (i idler) work() (check func()) {
+	const attempts = 3 // only the last one succeeds
 	var done atomic.Bool
 	i.w.running.Go(func() {
 		err := i.client.Work(i.ctx, idlerName, func(_ context.Context, j client.Job) error {
-			if j.Attempt == 1 {
+			if j.Attempt < attempts {
 				return errors.New("the job has failed")
 			}
 			done.Store(true)
@@ -131,7 +132,7 @@ func (i idler) work() (check func()) {
 		}
 	})
 	return func() {
-		_, err := i.client.Enqueue(i.ctx, idlerName, nil, nil)
+		_, err := i.client.Enqueue(i.ctx, idlerName, nil, &client.EnqueueOptions{Attempts: attempts})
 		i.w.broken(progress, err)
 		i.w.eventually(noLostJob, func(context.Context) error {
 			if !done.Load() {

@@ -155,7 +155,7 @@ func (p *program) enqueueOne(ctx context.Context) {
 
 // work handles jobs. The first attempt at every tenth job fails.
 func (p *program) work(ctx context.Context) error {
-	return p.client.Work(ctx, queueName, func(ctx context.Context, j client.Job) error {
+	err := p.client.Work(ctx, queueName, func(ctx context.Context, j client.Job) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, false)
 		defer p.checkLoss(ctx, noLostJob)
 		if !p.act(ctx, workerRole, 200*time.Millisecond) || j.Attempt == 1 && j.ID%10 == 0 {
@@ -164,6 +164,10 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
+	if ctx.Err() == nil && p.w.password.Load() == 0 { // the supervisor would hide this
+		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
+	}
+	return err
 }
 
 // concurrency returns the number of jobs that the machine's program handles at a time.

@@ -124,7 +124,7 @@ func (s *service) check(ctx context.Context) error {
 	loaded := s.loaded.Load()
 	switch {
 	case !s.p.awaitStall(ctx):
-	case loaded == nil || s.stopped.Load() || kindOf(loaded.version()) == sickRelease:
+	case loaded == nil || s.stopped.Load() || kindOf(loaded.version()) == sickRelease || s.dislikes(ctx, loaded.version()):
 		return errors.New("the service does not work")
 	case kindOf(loaded.version()) == flappingRelease && s.checks.Add(1)%2 == 0:
 		return errors.New("the service is restarting")
@@ -132,6 +132,11 @@ func (s *service) check(ctx context.Context) error {
 		<-ctx.Done()
 	}
 	return ctx.Err()
+}
+
+func (s *service) dislikes(ctx context.Context, version string) bool {
+	r, isPicky := s.p.w.releases.picky.Load(version)
+	return isPicky && r.(*pickyRelease).failsOn(ctx, s.p.machine)
 }
 
 // hangs reports whether the health check of a loaded version blocks. Two of three hanging releases work for two seconds, so
@@ -152,6 +157,7 @@ type releases struct {
 	candidates sync.Map
 
 	loaded        sync.Map     // the set of versions that any service has received
+	picky         sync.Map     // the *pickyRelease that run, by version
 	aborts        atomic.Int64 // increases when an abort begins, and when it ends
 	subfolderBusy atomic.Bool
 	cloned        atomic.Bool // machines may be plain readers, which see a release in several transactions

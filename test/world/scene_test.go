@@ -6,15 +6,12 @@ import "time"
 // independent steps would produce once in hundreds of runs.
 type scene func(g *generator, length time.Duration) []step
 
-// addScene appends a scene to two runs of three, without the steps that the setup does not allow. Its main fault outlasts
+// addScene appends a scene to a run, without the steps that the setup does not allow. Its main fault outlasts
 // the TTLs, and the time for which a client repeats a write.
 func (g *generator) addScene(burst int) {
-	if g.chance(33) {
-		return
-	}
 	scenes := []scene{absence, absence, absence, lostMajority, flakiness, flakiness}
 	if g.runs(folderWorkload) {
-		scenes = append(scenes, lostCanary, lostCanary, badRelease)
+		scenes = append(scenes, lostCanary, lostCanary, badRelease, lateFailure)
 	}
 	if hasPrograms(g.schedule) && g.runs(registryWorkload) {
 		scenes = append(scenes, lostInstance)
@@ -62,6 +59,9 @@ func badRelease(g *generator, _ time.Duration) []step {
 	kinds := []string{invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease, fatalRelease}
 	return []step{{Action: "retried-release", Target: pick(g.random, kinds)}}
 }
+
+// lateFailure lets a release fail after its first stage, also without a fault.
+func lateFailure(*generator, time.Duration) []step { return []step{{Action: "picky-release"}} }
 
 // flakiness strikes several clients at once, and ends without a later change that would repair what they have missed.
 func flakiness(g *generator, length time.Duration) (steps []step) {

@@ -149,7 +149,7 @@ func generate(seed uint64, names []string) schedule {
 		g.drawActions()
 	}
 	g.actions = slices.DeleteFunc(g.actions, func(a action) bool { return !g.allows(a) })
-	bursts := 2 + g.random.IntN(4)
+	bursts := 1 + g.random.IntN(4)
 	for burst := range bursts {
 		at := between(g.random, time.Second, 2*time.Second)
 		for range pick(g.random, []int{1, 1, 2, 3, 4, 5, 6}) {
