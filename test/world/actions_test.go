@@ -232,7 +232,7 @@ func slowApply(m *machine) (end func()) { return raise(&m.lags) }
 
 // slowNetwork makes round trips take up to twice the time after which clients regard a member as silent.
 func slowNetwork(m *machine) (end func()) {
-	return m.Slow(between(m.w.newRandom(), 50*time.Millisecond, 500*time.Millisecond))
+	return both(m.Slow(between(m.w.newRandom(), 50*time.Millisecond, 500*time.Millisecond)), raise(&m.delays))
 }
 
 // restartLoop kills each new process, at a different point of its start, for at most a minute.

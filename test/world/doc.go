@@ -20,6 +20,8 @@
 // both teams also use etcd's client, the JSON gateway, /api/v1 and the v2 API, at each member and at the proxy. Releases
 // and edits of the folder are generated too, and each machine must end up with exactly its keys.
 //
+// One more program, the idler, waits throughout the run for a key, a folder, a service and a queue that change only at the end.
+//
 // Scripts use the same keys, lock and queue through the commands, /api/v1, the v2 API and the JSON gateway, so the same
 // checkers apply to them. The operator's routines, in testdata/routines.txt, cover most other commands and routes. They
 // run during faults too, but must have their results only a minute later, so one that fails is repeated at the end.
@@ -31,7 +33,7 @@
 // A schedule is a setup and bursts of steps. generate derives one from a seed, with random subsets of the actions and of
 // the workloads. A target may be a role, such as the leader, the holder of the lock or the canary, which is resolved when
 // the step begins. A step that needs a rollout starts one, and one that needs a spare member waits for it. The next burst
-// begins when the checks of the last one have passed, because idle time costs as much CPU time as any other. Most runs end
+// begins when the checks of the last one have passed, because idle time costs as much CPU time as any other. Each run ends
 // with a scene, which is a burst of steps that fit together, such as a compaction while the holder of the lock is cut off.
 //
 // When a run fails, the test removes steps while the same guarantee still breaks, and prints the result. Save it in

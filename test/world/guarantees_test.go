@@ -15,17 +15,17 @@ import (
 type guarantee int
 
 const (
-	linearizableKeys   guarantee = iota + 1 // world.checkHistory
+	linearizableKeys   guarantee = iota + 1 // world.checkHistory, world.checkReplicas
 	writesOnce                              // world.checkHistory, program.writeUntilFault
 	completeWatches                         // world.checkHistory, session.endWatch
-	oneLockHolder                           // lockHolders.acquired
+	oneLockHolder                           // lockHolders.acquired, process.checkLoss
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
-	progress                                // world.checkPrograms, runRoutine, world.startProbes
+	progress                                // world.checkPrograms, world.checkWorkers, runRoutine, world.startProbes
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // releases.reached, override, world.checkSubfolder
-	separateTeams                           // world.checkHistory, trespass, world.checkQuota
+	separateTeams                           // world.checkHistory, trespass, world.checkTeams
 	boundedGrowth                           // world.checkClientLeaks, world.checkServerLeaks, world.monitorTraffic
 )
 
@@ -107,6 +107,9 @@ func (w *world) monitor() (stop func()) {
 // awaitRecovery waits until all machines that are not excused work. Only what they do from now on counts: it forgets their
 // successes, and changes the folder and the healthy instances.
 func (w *world) awaitRecovery() {
+	if w.runs(registryWorkload) { // the next change would refresh a stale list
+		w.awaitRecovered(w.withMajority(recovery{freshDiscovery, w.checkDiscovery}), w.isOut)
+	}
 	for _, name := range w.programNames() {
 		if p, err := w.program(name); err == nil {
 			p.succeeded.Clear()
@@ -161,6 +164,10 @@ const recentTime = 20 * time.Second
 
 func (w *world) checkPrograms() error {
 	isLockStuck := slices.ContainsFunc(programNames, func(name string) bool { return w.machines[name].stalls.Load() > 0 })
+	limit := recentTime
+	if w.countMembers(func(m *machine) bool { return m.delays.Load() > 0 }) > 0 {
+		limit = recoveryTime // a slow leader delays each of the several calls of an enqueue
+	}
 	for _, name := range w.programNames() {
 		if w.machines[name].isExcused() {
 			continue
@@ -173,7 +180,7 @@ func (w *world) checkPrograms() error {
 			if !w.runs(workloadOf(activity)) || activity == "lock" && isLockStuck { // a stalled holder keeps renewing
 				continue
 			}
-			if last, ok := p.succeeded.Load(activity); !ok || time.Since(last.(time.Time)) > recentTime {
+			if last, ok := p.succeeded.Load(activity); !ok || time.Since(last.(time.Time)) > limit {
 				return fmt.Errorf("%s cannot %s", name, activity)
 			}
 		}

@@ -1,7 +1,6 @@
 package world
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // idlerName also names the idler's key, service and queue.
@@ -119,16 +119,19 @@ func (i idler) resolve() (check func()) {
 func (i idler) work() (check func()) {
 	const attempts = 3 // only the last one succeeds
 	var done atomic.Bool
+	handle := func(_ context.Context, j client.Job) error {
+		if j.Attempt < attempts {
+			return errors.New("the job has failed")
+		}
+		done.Store(true)
+		return nil
+	}
 	i.w.running.Go(func() {
-		err := i.client.Work(i.ctx, idlerName, func(_ context.Context, j client.Job) error {
-			if j.Attempt < attempts {
-				return errors.New("the job has failed")
+		for ok := true; ok; ok = pause.For(i.ctx, restartDelay) {
+			err := i.client.Work(i.ctx, idlerName, handle, &client.WorkOptions{TTL: ttl})
+			if i.ctx.Err() == nil && !i.w.hasCutOver() {
+				i.w.broken(progress, fmt.Errorf("an idle worker has stopped: %w", err))
 			}
-			done.Store(true)
-			return nil
-		}, &client.WorkOptions{TTL: ttl})
-		if i.ctx.Err() == nil {
-			i.w.broken(progress, cmp.Or(err, errors.New("an idle worker has stopped")))
 		}
 	})
 	return func() {

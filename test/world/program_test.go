@@ -144,7 +144,9 @@ func (p *program) enqueueOne(ctx context.Context) {
 	case 1:
 		o.IdempotencyKey = body
 		w.jobs.withOwnKey.Add(1)
-		_, _ = p.client.Enqueue(ctx, queueName, []byte(body), o) // as if the program had crashed before it saw the result
+		if _, err := p.client.Enqueue(ctx, queueName, []byte(body), o); err == nil { // the second call must add nothing
+			p.succeed("enqueue")
+		}
 	}
 	id, err := p.client.Enqueue(ctx, queueName, []byte(body), o)
 	w.jobs.enqueued(body, id, err == nil, w.outlasts(era))
@@ -164,7 +166,7 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
-	if ctx.Err() == nil && p.w.password.Load() == 0 { // the supervisor would hide this
+	if ctx.Err() == nil && p.w.password.Load() == 0 && !p.w.hasCutOver() { // the supervisor would hide this
 		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
 	}
 	return err

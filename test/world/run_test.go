@@ -35,8 +35,8 @@ var (
 // The seeds of the quick and the full tier. They are cheap for the actions that they have. A change of the generator
 // needs new ones, which TestFullTier_HasEveryAction notices.
 var (
-	quickSeeds = []uint64{1981}
-	fullSeeds  = []uint64{144, 466, 601, 619, 756, 1010, 1557, 2875}
+	quickSeeds = []uint64{689}
+	fullSeeds  = []uint64{334, 1389, 1644, 1720, 1925, 2357, 2449, 3065, 3313, 3500, 3591}
 )
 
 func usesFixedSeeds() bool {

@@ -51,6 +51,7 @@ func TestConn_DeliversInOrderOrFails(t *testing.T) {
 		"separated": {func(l link) { forMinute(l.server.host.Separate(l.client.host)) }, time.Minute, nil},
 		"frozen":    {func(l link) { forMinute(l.server.host.Freeze()) }, time.Minute, nil},
 		"hung":      {func(l link) { l.client.host.Hang() }, keepaliveTimeout, syscall.ETIMEDOUT},
+		"reset":     {func(l link) { l.server.host.Reset(100) }, 0, syscall.ECONNRESET},
 		"killed":    {func(l link) { l.server.Kill() }, 0, net.ErrClosed},
 		"deadline":  {func(l link) { l.far.SetDeadline(time.Now().Add(latency / 2)) }, 0, os.ErrDeadlineExceeded},
 	} {
