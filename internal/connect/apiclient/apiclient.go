@@ -187,7 +187,7 @@ func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 		header = q.Header.Clone()
 	}
 	q.Header = header
-	for again := false; ; again = true {
+	for attempt := 1; ; attempt++ {
 		token, err := c.Token(ctx, q.Timeout)
 		if err != nil {
 			return Response{}, err
@@ -205,9 +205,9 @@ func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 		c.options.Login.Forget(token)
 		wait, _ := when.ParseDuration(q.Query.Get("wait"))
 		if waited := time.Since(r.Sent); wait > 0 && waited > expiryDelay {
-			q.Query = maps.Clone(q.Query)
+			attempt, q.Query = 1, maps.Clone(q.Query)
 			q.Query.Set("wait", max(0, wait-waited).String())
-		} else if again {
+		} else if attempt >= coord.TokenAttempts {
 			return r, rejection(q, r)
 		}
 	}

@@ -18,8 +18,12 @@ type TokenSource interface {
 	Forget(token string)
 }
 
+// TokenAttempts is the number of tokens with which a request is sent. The second may come from another request's login,
+// and be as outdated as the first, for example after a change of the password.
+const TokenAttempts = 3
+
 // WithTokens returns a connection whose calls carry a token. If the token is rejected, the call was not executed, and the
-// connection repeats it once with a new token.
+// connection repeats it with a new token.
 func WithTokens(conn grpc.ClientConnInterface, tokens TokenSource) grpc.ClientConnInterface {
 	return tokenConn{conn, tokens}
 }
@@ -30,7 +34,7 @@ type tokenConn struct {
 }
 
 func (c tokenConn) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	for retried := false; ; retried = true {
+	for attempt := 1; ; attempt++ {
 		token, err := c.tokens.Current(ctx)
 		if err != nil {
 			return err
@@ -40,7 +44,7 @@ func (c tokenConn) Invoke(ctx context.Context, method string, in, out any, o ...
 			return err
 		}
 		c.tokens.Forget(token)
-		if retried {
+		if attempt == TokenAttempts {
 			return err
 		}
 	}
