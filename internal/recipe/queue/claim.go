@@ -100,7 +100,7 @@ func (q *queue) ackRound(_ context.Context, requests []*ackCall) []*ackCall {
 // Renew makes a claim last for ttl from now.
 func (m *Module) Renew(ctx context.Context, c Caller, name string, r Receipt, ttl time.Duration) error {
 	q, ctx := m.queue(name), coord.WithQuotaReserve(ctx)
-	return unlessGone(q.workerLeases.commit(ctx, c.Store, func(lease func(time.Duration) int64) *pb.TxnRequest {
+	return unlessGone(q.workerLeases.commit(ctx, c.Store, time.Now(), func(lease func(time.Duration) int64) *pb.TxnRequest {
 		return q.ifClaimed(r, kv.Put(q.of(claims, r.id), []byte(r.String()), lease(ttl)))
 	}))
 }
@@ -151,7 +151,7 @@ func (m *Module) Release(ctx context.Context, c Caller, name string, r Receipt, 
 		result = Released{Dead: true}
 	}
 	ctx = coord.WithQuotaReserve(ctx)
-	return result, unlessGone(q.workerLeases.commit(ctx, c.Store, func(lease func(time.Duration) int64) *pb.TxnRequest {
+	return result, unlessGone(q.workerLeases.commit(ctx, c.Store, time.Now(), func(lease func(time.Duration) int64) *pb.TxnRequest {
 		ops := []kv.Op{kv.Put(q.of(jobs, r.id), job.encode(), 0)}
 		if result.Dead {
 			ops = q.bury(job)

@@ -42,16 +42,17 @@ const leaseKeysMax = 256
 // spentLeasesMax is the number of TTLs for which the last lease is remembered after its second.
 const spentLeasesMax = 64
 
-// get returns a lease that lasts for at least ttl, counted from the call.
-func (l *leases) get(ctx context.Context, s coord.Store, ttl time.Duration) (int64, error) {
-	seconds, called := kv.Seconds(ttl), time.Now()
+// get returns a lease that lasts for at least ttl, counted from a time that is not in the future.
+func (l *leases) get(ctx context.Context, s coord.Store, began time.Time, ttl time.Duration) (int64, error) {
+	seconds := kv.Seconds(ttl)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	spent := func(_ int64, s *sharedLease) bool {
-		return called.Sub(s.requested) >= time.Second || s.keys >= leaseKeysMax
+		return began.Sub(s.requested) >= time.Second || s.keys >= leaseKeysMax
 	}
 	shared := l.byTTL[seconds]
 	if shared == nil || spent(seconds, shared) {
+		requested := time.Now()
 		id, err := l.grant(ctx, s, seconds+1)
 		if coord.Is(err, fault.LeaseQuota) && l.class == quotaclass.WorkerLease && shared != nil {
 			// Workers must go on, even with long TTLs. The price is that the other keys of the lease last longer.
@@ -65,7 +66,7 @@ func (l *leases) get(ctx context.Context, s coord.Store, ttl time.Duration) (int
 		if len(l.byTTL) >= spentLeasesMax {
 			maps.DeleteFunc(l.byTTL, spent)
 		}
-		shared = &sharedLease{id: id, requested: called}
+		shared = &sharedLease{id: id, requested: requested}
 		l.byTTL[seconds] = shared
 	}
 	shared.keys++
@@ -82,14 +83,15 @@ func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64
 }
 
 // commit executes the transaction that build returns. It builds it again if a lease has been revoked meanwhile.
+// The TTLs count from began.
 func (l *leases) commit(
-	ctx context.Context, s coord.Store, build func(lease func(ttl time.Duration) int64) *pb.TxnRequest,
+	ctx context.Context, s coord.Store, began time.Time, build func(lease func(ttl time.Duration) int64) *pb.TxnRequest,
 ) (*pb.TxnResponse, error) {
 	for again := false; ; again = true {
 		var failed error
 		txn := build(func(ttl time.Duration) (id int64) {
 			if failed == nil {
-				id, failed = l.get(ctx, s, ttl)
+				id, failed = l.get(ctx, s, began, ttl)
 			}
 			return id
 		})

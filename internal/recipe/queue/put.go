@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -68,9 +69,10 @@ func (q *queue) putRound(_ context.Context, requests []*putCall) []*putCall {
 	})
 	ctx, cancel := context.WithTimeout(q.module.ctx, callTimeout)
 	defer cancel()
+	began, checkSpace := time.Now(), sync.OnceValue(func() error { return q.module.space.check(ctx, batch[0].Store) })
 	var err error
 	for added := false; !added && err == nil; {
-		added, err = q.tryPut(ctx, batch[0].Store, batch)
+		added, err = q.tryPut(ctx, batch[0].Store, batch, began, checkSpace)
 	}
 	for _, r := range batch {
 		r.finish(cmp.Or(err, r.rejected))
@@ -78,8 +80,9 @@ func (q *queue) putRound(_ context.Context, requests []*putCall) []*putCall {
 	return rest
 }
 
-// tryPut returns false if another host has added jobs between its read and its write.
-func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall) (bool, error) {
+// tryPut returns false if another host has added jobs between its read and its write. A repetition reuses the leases
+// and the check of space, since each call in between makes it less likely that a slow host ever succeeds.
+func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall, began time.Time, checkSpace func() error) (bool, error) {
 	reads := []kv.Op{kv.Get(q.last()), q.count(jobs), q.count(dead)}
 	for _, r := range batch {
 		if r.Put.Key != "" {
@@ -98,7 +101,7 @@ func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall) (bo
 		}
 	}
 
-	last, noSpace := number(counter.GetValue()), q.module.space.check(ctx, s)
+	last, noSpace := number(counter.GetValue()), checkSpace()
 	var accepted []*putCall
 	for _, r := range batch {
 		key := q.folder(ids) + r.Put.Key
@@ -124,7 +127,7 @@ func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall) (bo
 		return true, nil
 	}
 
-	written, err := q.producerLeases.commit(ctx, s, func(lease func(time.Duration) int64) *pb.TxnRequest {
+	written, err := q.producerLeases.commit(ctx, s, began, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		txn := kv.If(kv.Modified(q.last(), counter.GetModRevision()), kv.Put(q.last(), strconv.AppendInt(nil, last, 10), 0))
 		for _, r := range accepted {
 			txn.Success = append(txn.Success, q.writesOf(r.Put, r.added.ID, lease)...)

@@ -144,3 +144,21 @@ func TestPut_ConcurrentJobsShareTransactionsWithinLimits(t *testing.T) {
 		}
 	})
 }
+
+func TestPut_SucceedsAtASlowHostBetweenTheJobsOfAFastOne(t *testing.T) {
+	withQueue(t, func(t *testing.T, c client) {
+		slow := c.atNewHost().as("slow", func(call memstore.Call) error {
+			time.Sleep(700 * time.Millisecond)
+			return call.Execute()
+		})
+		var fast sync.WaitGroup
+		defer fast.Wait()
+		fast.Go(func() {
+			for range 12 {
+				c.put(Put{})
+				time.Sleep(1100 * time.Millisecond)
+			}
+		})
+		slow.put(Put{Key: "k"})
+	})
+}

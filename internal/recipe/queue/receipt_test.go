@@ -98,7 +98,7 @@ func TestLeases_AreSharedForASecondAndALimitedNumberOfKeys(t *testing.T) {
 		want := func(leases, keys int, ttl time.Duration) {
 			t.Helper()
 			for range keys {
-				_, err := l.get(t.Context(), c.store.Store, ttl)
+				_, err := l.get(t.Context(), c.store.Store, time.Now(), ttl)
 				c.check(err)
 			}
 			if got := c.store.Leases(); got != leases {

@@ -116,7 +116,7 @@ func (q *queue) takeRound(untilArrival context.Context, workers []*takeCall) []*
 func (q *queue) claim(ctx context.Context, s coord.Store, workers []*takeCall) {
 	began, ctx := time.Now(), coord.WithQuotaReserve(ctx)
 	attempts := make([]*Claim, len(workers))
-	written, err := q.workerLeases.commit(ctx, s, func(lease func(time.Duration) int64) *pb.TxnRequest {
+	written, err := q.workerLeases.commit(ctx, s, began, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		txn := &pb.TxnRequest{}
 		for i, r := range workers {
 			job, unchanged := r.job, kv.Modified(q.of(jobs, r.job.ID), r.job.modified) // Q2
