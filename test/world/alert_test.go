@@ -48,11 +48,20 @@ func (p *program) writeUntilFault(ctx context.Context, write func(context.Contex
 	}
 }
 
+// putOnce sends a put alone, or at any place in a transaction.
 func (p *program) putOnce(ctx context.Context) error {
-	value := p.w.newName("v")
-	r, err := p.client.Put(ctx, "/shop/once/"+p.name, value, clientv3.WithPrevKV())
-	if err == nil && string(r.PrevKv.GetValue()) == value {
-		return fmt.Errorf("a put of %s has replaced its own value: %v", p.name, r.PrevKv)
+	key, value, random := "/shop/once/"+p.name, p.w.newName("v"), p.w.newRandom()
+	op, never := clientv3.OpPut(key, value, clientv3.WithPrevKV()), []clientv3.Cmp{clientv3.Compare(clientv3.Version(key), "<", 0)}
+	for range random.IntN(3) {
+		op = pick(random, []clientv3.Op{clientv3.OpTxn(nil, []clientv3.Op{op}, nil), clientv3.OpTxn(never, nil, []clientv3.Op{op})})
+	}
+	r, _ := p.client.Do(ctx, op) // it is empty after an error
+	put := (*pb.PutResponse)(r.Put())
+	for txn := (*pb.TxnResponse)(r.Txn()); txn != nil; txn = txn.Responses[0].GetResponseTxn() {
+		put = txn.Responses[0].GetResponsePut()
+	}
+	if string(put.GetPrevKv().GetValue()) == value {
+		return fmt.Errorf("a put of %s has replaced its own value: %v", p.name, put.PrevKv)
 	}
 	return nil
 }

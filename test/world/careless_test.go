@@ -116,10 +116,12 @@ var shopRequests = []string{
 	"GET /api/v1/locks/" + lockName, "POST /api/v1/locks/" + lockName,
 }
 
-// trespassAt returns an error if a request of the careless team succeeds. The shop reads first, which fills the server's caches.
+// trespassAt returns an error if a request of the careless team succeeds. Both teams first read what they own, which
+// fills the server's caches.
 func (p *process) trespassAt(ctx context.Context, server *machine, request string) error {
 	if strings.HasPrefix(request, "GET ") {
 		_, _ = p.newHTTPClient(server, shopUser).call(ctx, request, "")
+		_, _ = p.newHTTPClient(server, carelessName).call(ctx, strings.ReplaceAll(request, shopUser, carelessName), "")
 	}
 	r, err := p.newHTTPClient(server, carelessName).call(ctx, request, "")
 	if err == nil && !strings.Contains(r.body, `"entries":[]`) { // a list omits what the user may not read
