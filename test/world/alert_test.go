@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,24 +15,34 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
+// alertCallsMax limits the pending writes of meetFaults. They accumulate during an outage, whereas failingPacketsMax assumes a
+// constant load.
+const alertCallsMax = 6
+
 // meetFaults starts calls just before each fault, which the random load would rarely do: writes, whose responses may then
 // be lost, a watcher that has to resume before its first event, and a lease that ends together with those of the other programs.
 func (p *program) meetFaults(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
+	var pending atomic.Int64
+	start := func(call func()) {
+		if pending.Load() < alertCallsMax {
+			calls.Go(both(call, raise(&pending)))
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case length := <-p.alerts:
-			calls.Go(func() { p.writeUntilFault(ctx, p.putOnce) })
-			calls.Go(func() { p.writeUntilFault(ctx, p.grantOnce) })
+			start(func() { p.writeUntilFault(ctx, p.putOnce) })
+			start(func() { p.writeUntilFault(ctx, p.grantOnce) })
 			if p.w.runs(jobsWorkload) {
-				calls.Go(func() { p.enqueueOne(ctx) })
+				start(func() { p.enqueueOne(ctx) })
 			}
 			if p.w.runs(keysWorkload) {
 				calls.Go(func() { p.watchFromNow(ctx, length+busyTime) })
-				calls.Go(func() { p.putExpiring(ctx) })
+				start(func() { p.putExpiring(ctx) })
 			}
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	recipe "github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 	"github.com/kvorum/kvorum/test/internal/model"
@@ -166,7 +167,8 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
-	if ctx.Err() == nil && p.w.password.Load() == 0 && !p.w.hasCutOver() { // the supervisor would hide this
+	mayBeFirst := !p.isFirst && failover.Interrupts(err) && !failover.Transient(err) // a learner may reject a new worker
+	if ctx.Err() == nil && !mayBeFirst && p.w.password.Load() == 0 && !p.w.hasCutOver() { // the supervisor would hide this
 		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
 	}
 	return err
