@@ -19,7 +19,7 @@ import (
 //
 // Only the member that serves a stream can tell whether it accepts the token, and it does so with its first response.
 // Until then, the stream keeps the requests. If that response is a rejection, none of them was executed: the stream
-// logs in, opens again and repeats them.
+// logs in, opens again and repeats them, with up to TokenAttempts tokens in all.
 type loginStream struct {
 	// Immutable.
 	tokenConn
@@ -46,6 +46,7 @@ type attempt struct {
 	stream grpc.ClientStream
 	token  string
 	cancel context.CancelFunc
+	number int // counts from 1
 }
 
 func (s *loginStream) open() error {
@@ -61,7 +62,7 @@ func (s *loginStream) open() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.attempt = attempt{stream, token, cancel}
+	s.mu.attempt = attempt{stream, token, cancel, s.mu.number + 1}
 	return nil
 }
 
@@ -96,9 +97,9 @@ func (s *loginStream) CloseSend() error {
 func (s *loginStream) RecvMsg(m any) error {
 	a := s.current()
 	err := a.stream.RecvMsg(m)
-	if s.rejectsToken(m, err) {
+	if attempts := s.attemptsAfter(m, err); attempts > 0 {
 		s.tokens.Forget(a.token)
-		if !s.isSettled() {
+		if !s.isSettled() && a.number < attempts {
 			return s.reopen(a, m)
 		}
 	}
@@ -123,11 +124,13 @@ func (s *loginStream) repeatRequests(rejected attempt) error {
 	rejected.cancel()
 	s.sending.Lock()
 	defer s.sending.Unlock()
-	requests := s.settle()
 	if err := s.open(); err != nil {
+		s.settle()
 		return err
 	}
-	stream := s.current().stream
+	s.mu.Lock()
+	stream, requests := s.mu.stream, s.mu.requests
+	s.mu.Unlock()
 	for _, r := range requests {
 		_ = stream.SendMsg(r) // RecvMsg returns the cause of an error
 	}
@@ -143,28 +146,29 @@ func (s *loginStream) isSettled() bool {
 	return s.mu.settled
 }
 
-// settle stops keeping requests, and returns those that were kept.
-func (s *loginStream) settle() []any {
+// settle stops keeping requests.
+func (s *loginStream) settle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	requests := s.mu.requests
 	s.mu.settled, s.mu.requests = true, nil
-	return requests
 }
 
 func (s *loginStream) Header() (metadata.MD, error) { return s.current().stream.Header() }
 func (s *loginStream) Trailer() metadata.MD         { return s.current().stream.Trailer() }
 func (s *loginStream) Context() context.Context     { return s.ctx }
 
-// rejectsToken reports whether the result of RecvMsg asks for a login. A watch stream stays open in that case, and
-// cancels the watcher with the text of the error.
-func (s *loginStream) rejectsToken(response any, err error) bool {
+// attemptsAfter returns the number of tokens to try in all if the result of RecvMsg rejects a token, and otherwise 0. A
+// watch stream stays open after a rejection, and cancels the watcher with the text of the error.
+func (s *loginStream) attemptsAfter(response any, err error) int {
 	if r, ok := response.(*pb.WatchResponse); ok && err == nil && r.Canceled {
 		_, text, _ := strings.Cut(r.CancelReason, "desc = ")
 		err = errors.New(text)
 		if _, own := s.tokens.(ownTokens); own && Is(err, rpctypes.ErrPermissionDenied) {
-			return true // etcd 3.4 reports an expired token in this way
+			return 2 // etcd 3.4 reports an expired token in this way, but a second denial means a missing permission
 		}
 	}
-	return NeedsLogin(err)
+	if NeedsLogin(err) {
+		return TokenAttempts
+	}
+	return 0
 }
