@@ -55,6 +55,9 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 				added, err := worker.Enqueue(ctx, s.Conn, args[0], body, query, s.Timeout)
 				if failover.Transient(err) {
 					hint := "The job may have been added. With --id, it is safe to retry the command."
+					if id == "" {
+						hint += "\nThis attempt had no --id, however, so any retry may add the job a second time."
+					}
 					return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 				}
 				if err != nil {
