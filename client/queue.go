@@ -46,8 +46,8 @@ func (c *Client) Enqueue(ctx context.Context, queue string, body []byte, o *Enqu
 
 // Job is one attempt at a job.
 type Job struct {
-	ID      int64
-	Attempt int // counts from 1
+	ID      int64 // a queue that was restored or deleted reuses IDs
+	Attempt int   // counts from 1
 	Body    []byte
 }
 
