@@ -34,11 +34,7 @@ func (r *pickyRelease) failsOn(ctx context.Context, m *machine) bool {
 	if r.canary.CompareAndSwap(nil, m) || r.canary.Load() == m || m.isExcused() {
 		return false
 	}
-	if m.w.unfinishedRelease(folderPrefix) != 0 {
-		return false
-	}
-	stored, err := m.w.observer.Get(ctx, folderPrefix+"version")
-	if err != nil || stored.Count == 0 || string(stored.Kvs[0].Value) == r.version {
+	if m.w.unfinishedRelease(folderPrefix) != 0 || !m.w.storesOtherVersion(ctx, r.version) {
 		return false
 	}
 	r.hasFailed.Store(true)

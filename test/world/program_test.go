@@ -167,7 +167,8 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
-	mayBeFirst := !p.isFirst && failover.Interrupts(err) && !failover.Transient(err) // a learner may reject a new worker
+	// A learner may reject the first request of a restarted worker.
+	mayBeFirst := !p.isFirst && failover.Interrupts(err) && !failover.Transient(err)
 	if ctx.Err() == nil && !mayBeFirst && p.w.password.Load() == 0 && !p.w.hasCutOver() { // the supervisor would hide this
 		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
 	}

@@ -111,12 +111,18 @@ func (s *service) checkClone(version string) error {
 	w := s.p.w
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
-	stored, err := w.observer.Get(ctx, folderPrefix+"version")
+	isUnpromoted := w.storesOtherVersion(ctx, version)
 	_, isRunning := w.releases.candidates.Load(version)
-	if err == nil && isRunning && stored.Count == 1 && string(stored.Kvs[0].Value) != version && s.machine() != s.original {
+	if isUnpromoted && isRunning && s.machine() != s.original {
 		return fmt.Errorf("a clone of %s has got the candidate %s", s.original, version)
 	}
 	return nil
+}
+
+// storesOtherVersion reports whether the folder is known to have a different version.
+func (w *world) storesOtherVersion(ctx context.Context, version string) bool {
+	stored, err := w.observer.Get(ctx, folderPrefix+"version")
+	return err == nil && stored.Count == 1 && string(stored.Kvs[0].Value) != version
 }
 
 // check is the health check.
