@@ -50,7 +50,9 @@ func TestLearner_EndsOnlyTheWorkThatBeginsThere(t *testing.T) {
 		lead(voter)
 		_, err := c.program("", c.members[1].url).Lock(within(t), "l", nil)
 		must(t, err)
-		p, ended := c.program("", "http://"+front.String()), make(chan error, 2)
+		p, ended := c.program("", "http://"+front.String()), make(chan error, 3)
+		direct := c.program("", voter.url, learner.url) // its first poll moves to the learner without failing
+		go func() { ended <- direct.Work(t.Context(), "q", handle, nil) }()
 		go func() { ended <- p.Work(t.Context(), "q", handle, nil) }()
 		go func() {
 			_, err := p.Lock(t.Context(), "l", nil)

@@ -36,7 +36,7 @@ func (w *world) startIdler() (wake func()) {
 	}
 	p := w.machines[idlerName].start()
 	i := idler{p, p.connect(rootUser)}
-	checks := []func(){i.watch(), i.follow(), i.resolve(), i.work()}
+	checks := []func(){i.work(), i.watch(), i.follow(), i.resolve()} // the worker starts while the last two block
 	return func() {
 		defer i.client.Close()
 		defer p.kill()

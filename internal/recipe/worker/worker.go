@@ -73,8 +73,11 @@ type Job struct {
 
 func (w *Worker) loop(ctx context.Context) error {
 	var retry pause.Backoff
-	for mayPass := failover.Transient; w.streak.wait(ctx); mayPass = failover.Interrupts {
-		j, err := w.take(ctx)
+	// The first take shows whether the endpoints are usable. It does not wait for a job, because a later outage would then
+	// look like a wrong endpoint.
+	mayPass, wait := failover.Transient, time.Duration(0)
+	for ; w.streak.wait(ctx); mayPass, wait = failover.Interrupts, pollTime {
+		j, err := w.take(ctx, wait)
 		switch {
 		case j != nil:
 			w.recovered()
@@ -103,13 +106,13 @@ func (w *Worker) recovered() {
 }
 
 // take returns nil if no job is waiting.
-func (w *Worker) take(ctx context.Context) (*Job, error) {
-	wait := pollTime
+func (w *Worker) take(ctx context.Context, wait time.Duration) (*Job, error) {
+	timeout := pollTime + w.Conn.Timeout
 	if w.Drain {
-		wait = 0
+		wait, timeout = 0, w.Conn.Timeout
 	}
 	r, err := w.Conn.API.Do(ctx, apiclient.Request{
-		Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: wait + w.Conn.Timeout,
+		Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: timeout,
 		Query:      url.Values{"ttl": {w.TTL.String()}, "wait": {wait.String()}, "worker": {w.name}},
 		Idempotent: !w.Drain, // the loop would take again anyway; a claim whose response is lost expires
 	})
