@@ -34,3 +34,27 @@ func TestWatch_LeavesNoWatcherIfItEndsBeforeItsConfirmation(t *testing.T) {
 		}
 	})
 }
+
+func TestWatch_IsNotDelayedByThoseThatEndedDuringAnOutage(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		p := c.program("", c.urls()...)
+		lasting := p.Watch(t.Context(), "key")
+		thaw := c.clients.Freeze()
+		for range 1000 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			p.Watch(ctx, "quiet")
+			cancel()
+		}
+		time.AfterFunc(time.Millisecond, thaw)
+		began := time.Now()
+		next := p.Watch(within(t), "key")
+		if took := time.Since(began); took > 100*time.Millisecond {
+			t.Errorf("the confirmation has taken %v", took)
+		}
+		_, err := p.Put(within(t), "key", "value")
+		must(t, err)
+		if a, b := <-lasting, <-next; len(a.Events) != 1 || len(b.Events) != 1 {
+			t.Errorf("the watchers have received %v and %v", a, b)
+		}
+	})
+}

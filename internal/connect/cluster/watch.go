@@ -31,11 +31,14 @@ type watcher struct {
 	close   context.CancelFunc
 	mu      sync.Mutex // orders additions to running before the wait of Close
 	running sync.WaitGroup
+
+	abandoned abandonedWatchers
 }
 
 func newWatcher(c *Conn) *watcher {
 	w := &watcher{Watcher: clientv3.NewWatchFromWatchClient(watchClient{c}, c.Client)}
 	w.open, w.close = context.WithCancel(c.Ctx())
+	w.abandoned.latest = map[string]chan struct{}{}
 	return w
 }
 
@@ -46,12 +49,12 @@ func newWatcher(c *Conn) *watcher {
 func (w *watcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
 	to, confirmed := make(chan clientv3.WatchResponse, 1), make(chan struct{})
 	wantsConfirmation := clientv3.OpWatch(key, o...).IsCreatedNotify()
-	started := ctx.Err() == nil && w.start(func() {
+	started := w.abandoned.wait(ctx) && w.start(func() {
 		defer close(to)
 		detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		defer cancel()
 		from := w.Watcher.Watch(detached, key, append(slices.Clip(o), clientv3.WithCreatedNotify())...)
-		close(confirmed)
+		w.abandoned.confirm(ctx, confirmed)
 		defer context.AfterFunc(ctx, cancel)()
 		w.relay(ctx, from, to, wantsConfirmation)
 	})
@@ -60,6 +63,7 @@ func (w *watcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption)
 		case <-confirmed:
 			return to
 		case <-ctx.Done():
+			w.abandoned.add(ctx, confirmed)
 		}
 	}
 	closed := make(chan clientv3.WatchResponse)
