@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -25,10 +26,12 @@ type grpcProtocol struct {
 	kv      pb.KVClient
 	leases  pb.LeaseClient
 	watcher clientv3.Watcher
+
+	hasRejection *atomic.Bool // a watcher has failed before its confirmation
 }
 
 func newGRPCProtocol(title string, c *clientv3.Client, watcher clientv3.Watcher) grpcProtocol {
-	return grpcProtocol{title, clientv3.RetryKVClient(c), clientv3.RetryLeaseClient(c), watcher}
+	return grpcProtocol{title, clientv3.RetryKVClient(c), clientv3.RetryLeaseClient(c), watcher, new(atomic.Bool)}
 }
 
 func newClientProtocol(c *client.Client) grpcProtocol { return newGRPCProtocol("client", c.Etcd(), c) }
@@ -130,13 +133,22 @@ func (g grpcProtocol) watch(ctx context.Context, q *pb.WatchCreateRequest, recei
 		add(filter == pb.WatchCreateRequest_NOPUT, clientv3.WithFilterPut())
 		add(filter == pb.WatchCreateRequest_NODELETE, clientv3.WithFilterDelete())
 	}
+	confirmed := false
 	for r := range g.watcher.Watch(ctx, string(q.Key), options...) {
 		if err = r.Err(); err == nil || r.CompactRevision != 0 {
 			receive(&pb.WatchResponse{Header: r.Header, Created: r.Created, CompactRevision: r.CompactRevision, Events: r.Events})
 		}
-		if err != nil {
-			return err // etcd's client may add the error of another watcher on the same stream
+		switch {
+		case err == nil:
+			confirmed = true
+			continue
+		case !confirmed:
+			g.hasRejection.Store(true)
+		case g.title == "etcd" && g.hasRejection.Load():
+			// That client reports the last rejection on its stream as the reason of any later cancellation.
+			return errors.New("the watch was canceled for an unknown reason")
 		}
+		return err // etcd's client may add the error of another watcher on the same stream
 	}
 	if g.title == "etcd" {
 		return errors.New("the channel is closed") // that client may drop the reason
