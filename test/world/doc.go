@@ -70,5 +70,7 @@
 //   - A killed server keeps the files that it had at that moment, synced or not. Packages sim and member lose power.
 //   - The disk thread of the log and DNS wait in the kernel, where virtual time stops. Both are off.
 //   - Computing takes no time, and writes to the network never block, so nothing is ever overloaded.
+//   - gRPC holds the mutex of a stream while it waits for a connection to retry it on. A concurrent Send stops virtual time,
+//     so a run fails, rarely, with a standstill in clientStream.withRetry.
 //   - The race detector is of no use, since the commands share a process, and each sets variables of gRPC and cobra.
 package world
