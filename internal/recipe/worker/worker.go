@@ -165,10 +165,6 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 			query.Set("interrupted", "true")
 		}
 	}
-	// With Drain, pauses would let the retries become due, so this worker would use up more attempts instead of fewer.
-	if !w.Drain && ctx.Err() == nil && w.streak.record(j.ID, result.Failure != nil) {
-		w.Logf("%d different jobs have failed in a row; pausing between jobs until one succeeds", streakMin)
-	}
 	// After the TTL, the claim has usually expired, which has the same effect as a release.
 	reporting, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.TTL)
 	defer cancel()
@@ -185,7 +181,29 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 	case json.Unmarshal(r.Body, &released) == nil && released.Dead:
 		w.Logf("job %d is dead; to retry it: %s queues retry %s %d", j.ID, w.CLI, w.Queue, j.ID)
 	}
+	if result.Fatal == nil {
+		w.updateStreak(ctx, j, result)
+	}
 	return result.Fatal
+}
+
+// updateStreak records a result that has been reported.
+func (w *Worker) updateStreak(ctx context.Context, j *Job, result Result) {
+	switch {
+	case w.Drain:
+		// Pauses would let the retries become due, so this worker would use up more attempts instead of fewer.
+	case ctx.Err() != nil:
+	case result.Failure == nil:
+		w.streak.end()
+	case w.streak.extend(j.ID, func() (int64, error) { return w.countFinished(ctx) }):
+		w.Logf("%d different jobs have failed in a row; pausing between jobs until one succeeds", streakMin)
+	}
+}
+
+// countFinished returns the number of jobs that have left the queue.
+func (w *Worker) countFinished(ctx context.Context) (int64, error) {
+	q, err := apiclient.Call[queue.Info](ctx, w.Conn.API, apiclient.Request{Path: "queues/" + w.Queue, Timeout: w.Conn.Timeout})
+	return q.Total - q.Waiting - q.Claimed - q.Delayed - q.Dead, err
 }
 
 // report repeats a request that ends a claim until the server responds, or until ctx ends.

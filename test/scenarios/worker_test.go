@@ -1,0 +1,58 @@
+package scenarios
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/client"
+)
+
+// workFor adds jobs to a queue, and runs one worker for each handler for a time. It returns the number of successes.
+func (c *cluster) workFor(length time.Duration, jobs int, handlers ...func(client.Job) (ok bool)) int64 {
+	p := c.program("", c.urls()...)
+	for range jobs {
+		must(c.t, errorOf(p.Enqueue(within(c.t), "mail", nil, nil)))
+	}
+	ctx, cancel := context.WithTimeout(c.t.Context(), length)
+	defer cancel()
+	var done atomic.Int64
+	var workers sync.WaitGroup
+	for _, handle := range handlers {
+		workers.Go(func() {
+			err := p.Work(ctx, "mail", func(_ context.Context, j client.Job) error {
+				if !handle(j) {
+					return errors.New("the job has failed")
+				}
+				done.Add(1)
+				return nil
+			}, nil)
+			if ctx.Err() == nil {
+				c.t.Errorf("a worker has stopped: %v", err)
+			}
+		})
+	}
+	workers.Wait()
+	return done.Load()
+}
+
+func TestWorker_DoesNotPauseWhileItIsAlone(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		if c.workFor(3*time.Second, 21, func(j client.Job) bool { return j.ID == 21 }) != 1 {
+			t.Error("a good job waits behind 20 invalid ones")
+		}
+	})
+}
+
+func TestWorker_LeavesTheRetriesToAHealthyOne(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		broken := func(client.Job) bool { return false }
+		healthy := func(client.Job) bool { time.Sleep(time.Second); return true }
+		if done := c.workFor(40*time.Second, 20, broken, healthy); done != 20 {
+			t.Errorf("%d of 20 jobs are done", done)
+		}
+	})
+}
