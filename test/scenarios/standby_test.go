@@ -148,6 +148,37 @@ func TestStandby_SupersededSourceSendsItsClientsAway(t *testing.T) {
 	})
 }
 
+func TestStandby_GetsRunningClientsOnceItsSourceHasNoQuorum(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		urls, leader := c.urls(), c.leader()
+		followers, standby := c.others(leader), c.startStandby()
+		running := c.program("", append(urls, standby.url)...)
+		must(t, errors.Join(writeBothWays(t, running)...))
+		must(t, standby.promote(true))
+		promoted := c.client(standby)
+		revision := func() int64 {
+			r, err := promoted.Get(within(t), "k")
+			must(t, err)
+			return r.Header.Revision
+		}
+		before := revision()
+
+		leader.kill()
+		for range 10 {
+			writeBothWays(t, running)
+			time.Sleep(time.Second / 2)
+		}
+		writeBothWays(t, c.program("", append(urls, standby.url)...))
+		if failures := writeBothWays(t, running); failures != nil || revision() != before {
+			t.Errorf("after an election at the source, the standby has %d writes, and these have failed: %v", revision()-before, failures)
+		}
+
+		followers[0].kill()
+		wait.For(t, "writes at the standby", func() bool { return writeBothWays(t, running) == nil })
+		must(t, errors.Join(writeBothWays(t, c.program("", append(urls, standby.url)...))...))
+	})
+}
+
 // watchFrom returns a stream with a confirmed watcher of the key k.
 func watchFrom(ctx context.Context, t *testing.T, conn *grpc.ClientConn, revision int64) pb.Watch_WatchClient {
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)

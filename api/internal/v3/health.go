@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/standby"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -51,7 +52,7 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if position := state.RequestsOf(h.backend.View()).End; position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
-	_ = grpc.SetTrailer(ctx, metadata.Pairs(owncluster.Trailer, string(h.backend.View().Lineage.Append(nil))))
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(owncluster.Trailer, string(standby.ReportedLineage(h.backend.View()).Append(nil))))
 	_ = grpc.SetTrailer(ctx, heartbeatpb.ClientsTrailer(h.fleet.clients()))
 	return &pb.HealthCheckResponse{Status: result}, nil
 }

@@ -28,7 +28,8 @@ import (
 //
 // A survey determines the lineage. It runs whenever a member reports another one or rejects a request, since the cluster may
 // have been restored. With several endpoints, it asks each of them, lineage.Choose decides, and the first request waits for
-// that. With one endpoint, the pool begins with the first lineage that it sees, and a survey searches for it on new connections.
+// that. With one endpoint, the pool begins with the first lineage that it sees, and a survey searches for it on new connections
+// (search.go). In both cases, a cluster that confirms a quorum keeps the pool (quorum.go).
 //
 // Members of version 0.7 neither report a lineage nor reject requests. Their positions reveal a part of their history ID,
 // so the pool can find that one is an outsider, and then rejects the requests for it by itself.
@@ -37,7 +38,7 @@ var errForeign = statusOf(owncluster.Foreign)
 
 // ownCluster is the result of the surveys.
 type ownCluster struct {
-	lineage  lineage.Lineage
+	lineage  lineage.Choice
 	expected metadata.MD // what a request sends; nil without a lineage
 	conflict error       // the endpoints disagree, and the pool has no lineage
 
@@ -47,7 +48,7 @@ type ownCluster struct {
 
 func (o *ownCluster) differs(id lineage.ID) bool { return o.lineage.ID.Differs(id) }
 
-func (o *ownCluster) adopt(l lineage.Lineage) {
+func (o *ownCluster) adopt(l lineage.Choice) {
 	o.lineage, o.expected = l, nil
 	if !l.ID.IsZero() {
 		o.expected = metadata.Pairs(owncluster.Header, l.ID.String())
@@ -84,7 +85,7 @@ func (p *Pool) AdmitWrite(ctx context.Context) error { return p.awaitCluster(ctx
 func (p *Pool) accepts(ctx context.Context, e *Endpoint, r reply) bool {
 	p.mu.Lock()
 	if len(p.mu.endpoints) == 1 && p.mu.own.expected == nil {
-		p.mu.own.adopt(r.Lineage)
+		p.mu.own.adopt(lineage.Choice{Lineage: r.Lineage})
 	}
 	own := p.mu.own
 	p.mu.Unlock()
@@ -100,8 +101,25 @@ func (p *Pool) accepts(ctx context.Context, e *Endpoint, r reply) bool {
 	if r.fingerprint != 0 { // a survey ends once a majority agrees, so it may lack this reply
 		e.reply = r
 		p.markOutsidersLocked()
+		p.ratifyLocked()
 	}
 	return !own.differs(r.ID) && e.outsider == 0
+}
+
+// ratifyLocked makes a provisional lineage final once enough endpoints have reported it. While they agree, no survey does that.
+func (p *Pool) ratifyLocked() {
+	own := &p.mu.own
+	if !own.lineage.Provisional {
+		return
+	}
+	var reported []reply
+	for _, e := range p.mu.endpoints {
+		reported = append(reported, e.reply)
+	}
+	votes, configured := votesLocked(p.mu.endpoints, reported)
+	if next := lineage.Choose(own.lineage, votes, configured); next.ID == own.lineage.ID {
+		own.lineage = next
+	}
 }
 
 // rejectedAsForeign handles the rejection of a call by a member of another lineage, after a number of earlier attempts. It
@@ -137,9 +155,11 @@ func (p *Pool) startSurveyLocked() {
 	p.running.Go(func() {
 		var result ownCluster
 		if len(endpoints) == 1 {
-			result = p.search(conn, endpoints[0], former)
+			result.adopt(lineage.Choice{Lineage: p.search(conn, endpoints[0], former.Lineage)})
 		} else {
-			result = p.conclude(endpoints, p.collect(conn, endpoints))
+			reported := p.collect(conn, endpoints)
+			p.confirmQuorums(conn, endpoints, former, reported)
+			result = p.conclude(endpoints, reported)
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -180,7 +200,12 @@ type reply struct {
 	fingerprint     uint64 // 0 if it has reported neither a lineage nor a position
 	superseded      bool   // its cluster asks clients not to use it
 	unsupported     bool   // it cannot report anything, like etcd
+	hasQuorum       bool   // it has confirmed a quorum in this survey
 }
+
+func (r reply) isMissing() bool { return r.fingerprint == 0 && !r.unsupported }
+
+func (r reply) belongsTo(id lineage.ID) bool { return r.fingerprint == fingerprintOf(id) }
 
 // fingerprintOf returns the part of a history ID that version 0.7 reveals. The history in its positions is the first eight
 // bytes, which are inverted while authentication is enabled.
@@ -220,45 +245,6 @@ func (p *Pool) ask(ctx context.Context, conn grpc.ClientConnInterface, to pin) (
 	return r, true
 }
 
-// searchConnections is the number of new connections on which a pool with one endpoint searches for its lineage. If a balancer
-// chooses at random among three members, all of them reach the same one with a probability of 1 in 6,561.
-const searchConnections = 8
-
-// search surveys an only endpoint. It keeps the lineage own, or moves to a descendant, if any connection reaches that, and
-// continues on that connection. Otherwise the cluster has been replaced, as far as a client can tell, and the last reply counts.
-func (p *Pool) search(conn grpc.ClientConnInterface, e *Endpoint, own lineage.Lineage) (result ownCluster) {
-	result.adopt(own)
-	var spare *link // nil for the current connection
-	for n := 0; ; n++ {
-		p.mu.Lock()
-		ctx, cancel := context.WithTimeout(p.ctx, 2*e.probeLimit())
-		p.mu.Unlock()
-		r, responded := p.ask(ctx, conn, pin{e, spare})
-		cancel()
-		isOwn := r.fingerprint == fingerprintOf(own.ID)
-		counts := responded && !(isOwn && r.superseded) // a superseded cluster releases its clients
-		isFinal := (counts && isOwn) || own.ID.IsZero() || r.Compare(own) == lineage.Descendant || n == searchConnections
-		if counts && isOwn {
-			result.adopt(own) // a member of version 0.7 reports only the fingerprint
-		} else if counts {
-			result.adopt(r.Lineage)
-		}
-		if spare != nil {
-			spare.settle(isFinal && counts)
-		}
-		if isFinal || !p.budget.Wait(p.ctx, probeInterval) {
-			return result
-		}
-		p.mu.Lock()
-		current := e.link
-		p.mu.Unlock()
-		if spare = current.openSpare(); spare == nil {
-			result.adopt(own) // the search is incomplete
-			return result
-		}
-	}
-}
-
 // collect returns the reply of each endpoint, which is zero if it has not responded in time.
 func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []reply {
 	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
@@ -295,23 +281,30 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []r
 	return reported
 }
 
+// votesLocked returns the arguments of lineage.Choose for the replies of endpoints. The caller holds the pool's lock.
+func votesLocked(endpoints []*Endpoint, reported []reply) (votes []lineage.Vote, configured int) {
+	for i, e := range endpoints {
+		if !e.discovered {
+			configured++
+		}
+		if r := reported[i]; !r.ID.IsZero() {
+			votes = append(votes, lineage.Vote{Lineage: r.Lineage, Discovered: e.discovered, Superseded: r.superseded, HasQuorum: r.hasQuorum})
+		}
+	}
+	return votes, configured
+}
+
 // conclude returns the result of a survey of several endpoints.
 func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) (own ownCluster) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var votes []lineage.Vote
 	var names []string
-	configured := 0
 	for i, e := range endpoints {
-		e.reply = reported[i]
-		if !e.discovered {
-			configured++
-		}
-		if l := reported[i]; !l.ID.IsZero() {
-			votes = append(votes, lineage.Vote{Lineage: l.Lineage, Discovered: e.discovered, Superseded: l.superseded})
-			names = append(names, fmt.Sprintf("%s has the history ID %s", e.Address, l.ID))
+		if e.reply = reported[i]; !e.reply.ID.IsZero() {
+			names = append(names, fmt.Sprintf("%s has the history ID %s", e.Address, e.reply.ID))
 		}
 	}
+	votes, configured := votesLocked(endpoints, reported)
 	own.adopt(lineage.Choose(p.mu.own.lineage, votes, configured))
 	if own.expected == nil && slices.ContainsFunc(votes, func(v lineage.Vote) bool { return !v.Superseded }) {
 		slices.Sort(names)

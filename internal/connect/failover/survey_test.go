@@ -57,15 +57,50 @@ func TestOneEndpoint_AvoidsAForeignMemberAndFollowsACutover(t *testing.T) {
 	}
 }
 
-func TestOneEndpoint_FollowsARestoreWithoutASearch(t *testing.T) {
+func TestOneEndpoint_FollowsAPromotionWithoutASearch(t *testing.T) {
 	simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
 		join(original, c.members...)
 		c.failures(put)
-		join(restored, c.members...)
+		join(unrelated.PromotedFrom(original.ID), c.members...)
 		if n := c.failures(put); n > 0 || c.dials.Load() > 1 {
 			t.Errorf("%d calls failed, with %d connections", n, c.dials.Load())
 		}
 	})
+}
+
+func TestOneEndpoint_FollowsARestore(t *testing.T) {
+	simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
+		join(original, c.members...)
+		c.failures(put)
+		join(restored, c.members...)
+		if n := c.failures(put); n > 0 || c.dials.Load() > 1+searchConnections {
+			t.Errorf("%d calls failed, with %d connections", n, c.dials.Load())
+		}
+	})
+}
+
+func TestRestoredCopy_IsUsedOnlyOnceTheClusterHasNoQuorum(t *testing.T) {
+	test := func(t *testing.T, c *cluster) {
+		copied := c.members[0]
+		join(original, c.members...)
+		c.failures(put)
+		time.Sleep(time.Second)
+		join(restored, copied)
+		c.members[1].distance.Store(int64(overdueBase + probeDelay))
+		c.members[2].distance.Store(int64(overdueBase + probeDelay))
+		c.failures(put)
+		if copied.calls.Load() > 0 {
+			t.Errorf("beside a slow cluster, the copy has executed %d calls", copied.calls.Load())
+		}
+		c.members[1].cutOff.Store(true)
+		c.members[2].cutOff.Store(true)
+		c.failures(put)
+		if copied.calls.Load() == 0 {
+			t.Error("the client stays with a cluster that has lost its quorum")
+		}
+	}
+	t.Run("several endpoints", func(t *testing.T) { simulate(t, 3, test) })
+	t.Run("one endpoint", func(t *testing.T) { simulateRoute(t, 3, tcpBalancer, test) })
 }
 
 func TestOneEndpoint_FollowsACutoverFromAFrozenMember(t *testing.T) {

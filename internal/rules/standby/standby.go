@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -33,4 +34,13 @@ func CheckCopied(v *state.View, source string) error {
 		return fault.Incomplete(source)
 	}
 	return nil
+}
+
+// ReportedLineage returns the lineage by which clients recognize this cluster. A promoted standby descends from its source,
+// which may be dead and thus unable to send its clients away.
+func ReportedLineage(v *state.View) lineage.Lineage {
+	if v.Follow().Promoted {
+		return v.Lineage.PromotedFrom(v.FollowedHistory)
+	}
+	return v.Lineage
 }
