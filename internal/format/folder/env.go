@@ -18,6 +18,7 @@ const (
 var (
 	variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 	plainValue   = regexp.MustCompile(`^[A-Za-z0-9_./:@%+=,-]*$`)
+	reference    = regexp.MustCompile(`\$\{[^}]*\}`) // python-dotenv expands it within any quotes
 	inQuotes     = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`")
 )
 
@@ -38,6 +39,22 @@ func variableOf(key string) string {
 	return name
 }
 
+// quoteVariable returns a value as a shell must read it, and whether Node and python-dotenv then read the same.
+//
+// Only a shell removes all the escapes that it needs within double quotes, so those are a last resort. Within single quotes,
+// python-dotenv alone takes a backslash for an escape, if another one or the closing quote follows.
+func quoteVariable(value string) (quoted string, portable bool) {
+	switch escaped := inQuotes.Replace(value); {
+	case plainValue.MatchString(value):
+		return value, true
+	case escaped == value:
+		return `"` + value + `"`, true
+	case strings.Contains(value, "'"), strings.Contains(value, `\\`), strings.HasSuffix(value, `\`):
+		return `"` + escaped + `"`, false
+	}
+	return "'" + value + "'", !reference.MatchString(value)
+}
+
 func (l *List) writeVariables(out *bufio.Writer, form Form) error {
 	if form.Title != "" {
 		fmt.Fprintf(out, "# %s\n", PrintableLine(form.Title))
@@ -55,9 +72,7 @@ func (l *List) writeVariables(out *bufio.Writer, form Form) error {
 		if name != key {
 			fmt.Fprintf(out, "%s%s\n", envKey, strconv.Quote(key))
 		}
-		if !plainValue.MatchString(value) {
-			value = `"` + inQuotes.Replace(value) + `"`
-		}
+		value, _ = quoteVariable(value)
 		fmt.Fprintf(out, "%s=%s\n", name, value)
 	}
 	return nil

@@ -29,8 +29,8 @@ var (
 
 const prefixRemedy = "add a prefix to the names, as in --env-prefix APP_"
 
-// warnOfVariables warns of the variables that are not plain data for a shell. A key with exactly the name of a system
-// variable is assumed to be meant as one.
+// warnOfVariables warns of the variables that are not plain data for a shell, or that other programs misread. A key with
+// exactly the name of a system variable is assumed to be meant as one.
 func (l *List) warnOfVariables(prefix string, w *Warnings) {
 	for i := range l.keys {
 		key := l.name(i)
@@ -39,6 +39,9 @@ func (l *List) warnOfVariables(prefix string, w *Warnings) {
 		if slices.Contains(evaluatedVariables, name) || slices.Contains(shellVariables, name) || shadowsSystem {
 			w.addf("the key %q becomes the variable %s, which has a special meaning to shells: %s",
 				key, name, prefixRemedy)
+		}
+		if _, portable := quoteVariable(l.value(i)); !portable {
+			w.addf("the value of %q is quoted for shells, and Node or Python may read another one: use JSON for those", key)
 		}
 	}
 }
