@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
@@ -138,9 +139,6 @@ func (b browser) deleted(r *request) (*apiclient.DeletedPage, error) {
 	})
 }
 
-// internalPrefix contains the keys in which locks, queues and services keep their state.
-const internalPrefix = "/kvorum/"
-
 // rare lists the last changes that are probably made by people. It omits internal keys unless the
 // prefix selects them.
 func (b browser) rare(r *request) (*apiclient.RareChanges, error) {
@@ -151,12 +149,12 @@ func (b browser) rare(r *request) (*apiclient.RareChanges, error) {
 	return read(b.member, r, func(r *reader) (*apiclient.RareChanges, error) {
 		response := &apiclient.RareChanges{Changes: []apiclient.Entry{}}
 		parts := r.below(r.Params.Get("prefix"))
-		wantsInternal := strings.HasPrefix(r.Params.Get("prefix"), internalPrefix)
+		wantsInternal := strings.HasPrefix(r.Params.Get("prefix"), plan.InternalPrefix)
 		for _, c := range b.backend.RareChanges() {
 			if len(response.Changes) == limit || r.full() {
 				break
 			}
-			if !wantsInternal && strings.HasPrefix(c.Key, internalPrefix) {
+			if !wantsInternal && strings.HasPrefix(c.Key, plan.InternalPrefix) {
 				continue
 			}
 			visible := slices.ContainsFunc(parts, func(s state.Span) bool { return s.Contains([]byte(c.Key)) })

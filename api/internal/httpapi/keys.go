@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
@@ -92,8 +93,8 @@ func read[T any](m *member, r *request, f func(*reader) (*T, error)) (*T, error)
 		if err != nil {
 			return nil, err
 		}
-		if hide && !strings.HasPrefix(r.Params.Get("prefix"), internalPrefix) {
-			spans = withoutPrefix(spans, internalPrefix)
+		if hide && !strings.HasPrefix(r.Params.Get("prefix"), plan.InternalPrefix) {
+			spans = withoutPrefix(spans, plan.InternalPrefix)
 		}
 		r.textBytes = 0
 		return f(&reader{request: r, view: v, keys: keys, spans: spans})

@@ -182,6 +182,9 @@ func (p *planner) delete() error {
 	listed := func(yield func(plan.Key, error) bool) {
 		shownBytes := 0
 		all(func(k plan.Key, err error) bool {
+			if p.Keys == nil && plan.IsInternal(k.Name, string(p.Prefix)) {
+				return yield(k, err)
+			}
 			if p.response.Keys++; len(p.response.Changes) < reviewMax && shownBytes < pageBytesMax {
 				shownBytes += len(k.Name)
 				p.response.Changes = append(p.response.Changes, apiclient.PlannedChange{Key: []byte(k.Name), Before: []byte{}})
@@ -203,11 +206,12 @@ func (p *planner) delete() error {
 	if len(span.Key) == 0 {
 		span.Key = []byte{0} // a request must name a key
 	}
-	steps, err := plan.DeleteRange(span.Key, span.End, int64(p.keys.Revision), listed)
+	planned, err := plan.DeleteRange(span.Key, span.End, int64(p.keys.Revision), listed)
 	if err != nil {
 		return err
 	}
-	return p.addSteps(slices.Values(steps))
+	p.response.Warnings = append(p.response.Warnings, planned.Warnings...)
+	return p.addSteps(slices.Values(planned.Steps))
 }
 
 func (p *planner) restore() error {
@@ -226,7 +230,11 @@ func (p *planner) restore() error {
 	if until.Revision < p.keys.Revision {
 		later = p.changed(until, p.keys, p.Selection)
 	}
-	planned, err := plan.Restore(p.changed(then, until, p.Selection), later, plan.ChangeTTLs)
+	prefix := string(p.Prefix)
+	if p.Keys != nil {
+		prefix = plan.InternalPrefix
+	}
+	planned, err := plan.Restore(prefix, p.changed(then, until, p.Selection), later, plan.ChangeTTLs)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -101,7 +102,7 @@ func (b browser) keyRoutes() []route {
 		after    = coord.Text("after", "The next field of the previous page.")
 		limit    = coord.Integer("limit", "Entries in the response, at most 1000.")
 		revision = coord.Integer("revision", "Revision to read; defaults to the latest.")
-		hide     = coord.Boolean("hide_internal", "Omit the keys below "+internalPrefix+", unless the prefix is there.")
+		hide     = coord.Boolean("hide_internal", "Omit the keys below "+plan.InternalPrefix+", unless the prefix is there.")
 		full     = coord.Boolean("full", "Do not truncate values at 64 KiB.")
 	)
 	return []route{

@@ -147,6 +147,7 @@ export function Delete({ path, keys, close }) {
   const one = keys?.length === 1;
   const name = one ? keys[0] : path;
   const owner = useOwner(name);
+  const containsInternal = !keys && path !== INTERNAL && INTERNAL.startsWith(path); // the command del would delete them
   const run = async () => {
     setError('');
     try {
@@ -185,9 +186,7 @@ export function Delete({ path, keys, close }) {
           `${count(leased, 'key has', 'keys have')} a lease or TTL: programs use ${leased > 1 ? 'them' : 'it'}. `}
         Watchers receive the change immediately. As long as history is kept, keys without a lease can be restored.
       </p>
-      {!keys && path !== INTERNAL && INTERNAL.startsWith(path) && (
-        <p class="warn-text">This includes the hidden keys of services, locks and queues below {INTERNAL}.</p>
-      )}
+      {containsInternal && <p>The keys of services, locks, queues and releases below {INTERNAL} are not deleted.</p>}
       <OutsideRelease owner={owner} />
       {many && (
         <label>
@@ -195,7 +194,9 @@ export function Delete({ path, keys, close }) {
           <input value={typed} onInput={e => setTyped(e.target.value)} inputmode="numeric" autocomplete="off" />
         </label>
       )}
-      {(one || !keys) && <Command command={kvorum(`del ${one ? '' : '--prefix '}${quote(name)}`)} />}
+      {(one || !keys) && !containsInternal && (
+        <Command command={kvorum(`del ${one ? '' : '--prefix '}${quote(name)}`)} />
+      )}
       <p class="error" role="alert">
         {error || below.error?.message}
       </p>

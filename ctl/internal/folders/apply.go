@@ -1,10 +1,12 @@
 package folders
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/base/durable"
@@ -98,7 +101,7 @@ releases of its own, a release writes only what has changed in the document sinc
 	fs := cmd.Flags()
 	flags.input.register(cmd)
 	fs.BoolVar(&flags.prune, "prune", false, "delete the keys that the document does not have")
-	fs.BoolVar(&flags.allKeys, "all-keys", false, `with --prune: allow the folder "", which is every key of the store`)
+	fs.BoolVar(&flags.allKeys, "all-keys", false, `with --prune: allow the folder "", which is every key outside /kvorum/`)
 	fs.BoolVar(&flags.force, "force", false, "write even if keys were changed in the store since the export")
 	fs.BoolVar(&flags.dryRun, "dry-run", false, "show the difference, and change nothing")
 	fs.BoolVar(&flags.exitCode, "exit-code", false, "with --dry-run: exit with 8 if there is a difference")
@@ -150,18 +153,24 @@ func apply(
 	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, doc folder.Document, flags applyFlags, r *result,
 ) (revision int64, err error) {
 	c, get, prefix := s.Client, s.Getter(ctx), r.Folder
-	now := readFolder(a, cmd, c, prefix, 0)
-	if err := now.pin(ctx); err != nil {
-		return 0, err
-	}
-	target := plan.Target{Folder: now.folder(ctx), Revision: now.revision}
-	if doc.History != "" {
-		target.Lineage = cli.LineageOf(ctx, c)
-	}
-	target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
-	merged, err := flags.plan(ctx, s, doc, target)
+	stored, untrimmed := readFolder(a, cmd, c, prefix, 0), doc.Folder
+	var target plan.Target
+	var merged release.Merged
+	err = stored.withNewest(ctx, func(now plan.Target) (err error) {
+		if target = now; doc.History != "" {
+			target.Lineage = cli.LineageOf(ctx, c)
+		}
+		if flags.trim { // each attempt would remove another newline
+			doc.Keys = maps.Clone(untrimmed.Keys)
+		}
+		merged, err = flags.plan(ctx, s, doc, target)
+		return err
+	})
 	if err != nil {
 		return 0, err
+	}
+	if flags.trim {
+		warnOfTrimmed(cmd, untrimmed, doc.Folder)
 	}
 	planned := merged.Applied
 	if err := checkSize(ctx, a, c, planned.Changes); err != nil { // before the difference is shown
@@ -175,7 +184,7 @@ func apply(
 	if err := flags.release.checkSyntax(planned.Malformed); err != nil {
 		return 0, err
 	}
-	if err := flags.runCheck(ctx, cmd, target.Folder, planned.Changes); err != nil {
+	if err := flags.runCheck(ctx, cmd, stored, planned.Changes); err != nil {
 		return 0, err
 	}
 	if len(planned.Changes) == 0 {
@@ -228,8 +237,18 @@ func apply(
 		return 0, err
 	}
 	finish := func(last int64) (int64, error) {
+		if planned.Newlines > 0 {
+			p.Linef("The line breaks are in the store now, where --trim keeps them: undo this before you add it.")
+		}
 		target.Folder, target.Revision = readFolder(a, cmd, c, prefix, last).folder(ctx), last
-		return last, flags.updateSource(cmd, p, doc, planned, target)
+		err := flags.updateSource(cmd, p, doc, planned, target)
+		if errors.Is(err, rpctypes.ErrCompacted) {
+			err = stored.withNewest(ctx, func(now plan.Target) error {
+				now.Lineage = target.Lineage
+				return flags.updateSource(cmd, p, doc, planned, now)
+			})
+		}
+		return last, err
 	}
 	if flags.release.message != "" {
 		last, err := publish(ctx, a, cmd, s, p, flags.proposal(target, merged), r)
@@ -281,9 +300,6 @@ func (f applyFlags) proposal(target plan.Target, m release.Merged) release.Propo
 func (f applyFlags) updateSource(
 	cmd *cobra.Command, p *printer.Printer, doc folder.Document, planned *plan.Applied, now plan.Target,
 ) error {
-	if planned.Newlines > 0 {
-		p.Linef("The line breaks are in the store now, where --trim keeps them: undo this before you add it.")
-	}
 	if planned.Base == 0 || f.source == "-" {
 		return nil
 	}
@@ -304,6 +320,16 @@ func (f applyFlags) updateSource(
 	}
 	p.Linef("The revision in %s is %d now.", f.source, now.Revision)
 	return nil
+}
+
+// warnOfTrimmed names the values of several lines that --trim has changed. Those are usually whole files, and programs such as
+// HAProxy and OpenSSH reject a file without its final newline.
+func warnOfTrimmed(cmd *cobra.Command, before, after folder.Folder) {
+	for _, name := range after.Names() {
+		if value := after.Keys[name].Value; len(value) < len(before.Keys[name].Value) && bytes.ContainsRune(value, '\n') {
+			warnf(cmd, "--trim removes the final newline of %q, which has several lines: omit the flag to store it unchanged.", name)
+		}
+	}
 }
 
 func below(prefix string) string {

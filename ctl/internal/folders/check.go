@@ -14,19 +14,26 @@ import (
 )
 
 // runCheck runs the command of --check on a temporary directory with the files that the folder would have.
-func (f applyFlags) runCheck(ctx context.Context, cmd *cobra.Command, stored plan.Folder, changes []plan.Change) error {
+func (f applyFlags) runCheck(ctx context.Context, cmd *cobra.Command, stored *reader, changes []plan.Change) error {
 	if f.check == "" {
 		return nil
 	}
 	values := map[string][]byte{}
-	for k, err := range stored.Keys {
-		if err != nil {
-			return err
+	err := stored.withNewest(ctx, func(now plan.Target) error {
+		clear(values)
+		for k, err := range now.Keys {
+			if err != nil {
+				return err
+			}
+			values[k.Name[len(now.Prefix):]] = k.Value
 		}
-		values[k.Name[len(stored.Prefix):]] = k.Value
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	for _, c := range changes {
-		if name := c.Key[len(stored.Prefix):]; c.Delete {
+		if name := c.Key[len(stored.prefix):]; c.Delete {
 			delete(values, name)
 		} else {
 			values[name] = c.Value
@@ -35,7 +42,9 @@ func (f applyFlags) runCheck(ctx context.Context, cmd *cobra.Command, stored pla
 	dir, err := os.MkdirTemp("", "kvorum-check-")
 	if err == nil {
 		defer os.RemoveAll(dir)
-		_, err = folder.Write(dir, folder.Of(values), nil)
+		files := folder.Of(values)
+		files.Dotfiles = f.input.dotfiles
+		_, err = folder.Write(dir, files, nil)
 	}
 	if err != nil {
 		return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the files for --check: %w", err)}

@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
@@ -179,15 +180,20 @@ func copyBetween(
 			mode = plan.MoveAway
 		}
 	}
-	stored := readNamed(a, cmd, destination.Client, to)
-	stored.silent = true
-	originals := readNamed(a, cmd, source.Client, from)
-	planned, err := plan.Copy(originals.folder(ctx), stored.folder(ctx), mode, plan.TTLs(flags.skipTTL))
+	var planned *plan.Copied
+	err = view.Reread(func() (err error) {
+		stored := readNamed(a, cmd, destination.Client, to)
+		stored.silent = true
+		originals := readNamed(a, cmd, source.Client, from)
+		planned, err = plan.Copy(originals.folder(ctx), stored.folder(ctx), mode, plan.TTLs(flags.skipTTL))
+		return err
+	})
 	if err != nil {
 		return err
 	}
 	keys := planned.Writes
 	if keys+planned.Owned == 0 {
+		showWarnings(cmd, planned.Warnings)
 		return nothingToCopy(ctx, cmd, source.Client, from, to)
 	}
 

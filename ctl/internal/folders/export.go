@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
@@ -23,6 +24,9 @@ import (
 )
 
 var formatUsage = folder.Writable.WithDirectory().String() + " (default: by the file name)"
+
+// DotfilesUsage describes the flag --dotfiles of the commands that write a directory.
+const DotfilesUsage = "in a directory, write a key such as .env under that name, instead of %2Eenv"
 
 // formatFor returns the format of a document or directory.
 func formatFor(a *cli.App, path, given string) (folder.Format, error) {
@@ -55,7 +59,7 @@ func ExportCommand(a *cli.App) *cobra.Command {
 	var format string
 	var at history.RevisionFlag
 	var shape exportForm
-	var skipLeases, skipTTL, noRevision bool
+	var skipLeases, skipTTL, noRevision, dotfiles bool
 	cmd := &cobra.Command{
 		Use:   "export <folder> [directory|file|-]",
 		Short: "Write a folder of keys to files, or to one document",
@@ -95,30 +99,30 @@ to one folder.`,
 					warnf(cmd, "%s becomes a directory: export writes only %s documents.", target, folder.Writable.Extensions("and"))
 				}
 				source := readFolder(a, cmd, s.Client, prefix, revision)
-				if err := source.pin(ctx); err != nil {
-					return err
-				}
 				e := exporter{
 					form: folder.Form{
 						Format: form, Title: folder.ExportTitle(prefix),
 						Nested: shape.nested, EnvPrefix: shape.envPrefix,
 					},
-					files:      folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}},
+					files:      folder.Folder{Prefix: prefix, Dotfiles: dotfiles},
 					skipLeases: skipLeases, skipTTL: skipTTL,
+				}
+				var h heap
+				defer h.restore()
+				read := func() error { return e.read(ctx, source, revision, &h) }
+				if revision == 0 {
+					err = view.Reread(read)
+				} else {
+					err = read()
+				}
+				if err != nil {
+					return err
 				}
 				if !noRevision {
 					e.list.Revision = source.revision
 					if target != "" && target != "-" {
 						e.list.History = cli.LineageOf(ctx, s.Client).ID.String()
 					}
-				}
-				var h heap
-				defer h.restore()
-				if source.count > largeExport {
-					h.compact()
-				}
-				if err := e.read(ctx, source); err != nil {
-					return err
 				}
 				if err := e.write(cmd, target, source.revision); err != nil || target == "-" || !printsResult {
 					return err
@@ -131,6 +135,7 @@ to one folder.`,
 	shape.register(cmd.Flags())
 	cmd.Flags().StringVar(&format, "format", "", formatUsage)
 	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "omit keys with a lease, which running programs own")
+	cmd.Flags().BoolVar(&dotfiles, "dotfiles", false, DotfilesUsage)
 	registerSkipTTL(cmd.Flags(), &skipTTL)
 	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "omit the revision, for files in Git: apply then also replaces keys that were changed in the store")
 	cli.CompleteValues(cmd, "format", folder.Writable.WithDirectory().Names()...)
@@ -157,7 +162,15 @@ func (e *exporter) omits(k plan.Key, prefix string) bool {
 	return (k.Expires && e.skipTTL) || (k.Lease != 0 && skipsLease)
 }
 
-func (e *exporter) read(ctx context.Context, r *reader) error {
+// read replaces the collected keys with those at a revision; 0 is the newest.
+func (e *exporter) read(ctx context.Context, r *reader, revision int64, h *heap) error {
+	r.revision, e.list, e.files.Keys, e.keys = revision, folder.List{}, map[string]folder.Entry{}, 0
+	if err := r.pin(ctx); err != nil {
+		return err
+	}
+	if r.count > largeExport {
+		h.compact()
+	}
 	add := func(name string, entry folder.Entry) { e.files.Keys[name] = entry }
 	if e.form.Format != folder.Directory {
 		add = e.list.Add

@@ -122,7 +122,7 @@ type heap struct{ oldPercent int }
 
 // compact makes the garbage collector run more often until restore is called, unless the user has configured it.
 func (h *heap) compact() {
-	if os.Getenv("GOGC") == "" {
+	if os.Getenv("GOGC") == "" && h.oldPercent == 0 {
 		h.oldPercent = debug.SetGCPercent(20)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/expiring"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
@@ -108,6 +109,18 @@ func (r *reader) folder(ctx context.Context) plan.Folder {
 			limit = min(max(int64(len(page.Kvs))*pageBytes/int64(size), 1), 10_000)
 		}
 	}}
+}
+
+// withNewest passes the folder at the newest revision to use, and does so again after a compaction.
+func (r *reader) withNewest(ctx context.Context, use func(plan.Target) error) error {
+	return view.Reread(func() error {
+		r.revision = 0
+		if err := r.pin(ctx); err != nil {
+			return err
+		}
+		keysAt := func(revision int64) plan.Keys { return r.namesAt(ctx, revision) }
+		return use(plan.Target{Folder: r.folder(ctx), Revision: r.revision, KeysAt: keysAt})
+	})
 }
 
 // namesAt returns the keys at an earlier revision without their values, as plan.Target.KeysAt requires.

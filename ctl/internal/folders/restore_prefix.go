@@ -168,7 +168,7 @@ func restorePrefix(
 	}
 	ask := !flags.dryRun && flags.confirmation.Asks(cmd)
 	details := map[string]apiclient.Difference{} // times and users to show, by key
-	planned, err := plan.Restore(differences(get, prefix, revision, until, func(d apiclient.Difference) {
+	planned, err := plan.Restore(prefix, differences(get, prefix, revision, until, func(d apiclient.Difference) {
 		if flags.dryRun || ask {
 			details[d.Name()] = d
 		}

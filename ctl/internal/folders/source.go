@@ -21,6 +21,7 @@ var sourceFormats = folder.Readable.WithDirectory()
 type sourceFlags struct {
 	format      string
 	stripPrefix string
+	dotfiles    bool
 	hider       hider
 	options     folder.Options
 	heap        heap
@@ -34,6 +35,7 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	fs.BoolVar(&f.options.Nested, "nested", false, "read the structure literally, even if it resembles an export or dump")
 	fs.BoolVar(&f.options.SkipEmpty, "skip-empty", false, "ignore empty mappings, instead of creating empty keys")
 	fs.StringVar(&f.stripPrefix, "strip-prefix", "", "remove this prefix from every name in the file")
+	fs.BoolVar(&f.dotfiles, "dotfiles", false, "in a directory, also read files such as .env, except those of Git and kvorum")
 	cli.CompleteValues(cmd, "format", sourceFormats.Names()...)
 }
 
@@ -70,7 +72,7 @@ func readSource(
 		return d, exit.BadArgsf(
 			"--encoding, --document, --nested and --skip-empty are for documents, and %s is a directory", source)
 	default:
-		d, err = folder.ParseDirectory(source)
+		d, err = folder.ParseDirectory(source, flags.dotfiles)
 	}
 	if exit.IsFailure(err) { // an interrupt
 		return d, err

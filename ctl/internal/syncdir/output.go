@@ -65,8 +65,9 @@ func (u update) warning(r durable.Replacer) durable.Replacer {
 
 // A directory has one file for each key.
 type directory struct {
-	name   string
-	access durable.Replacer
+	name     string
+	access   durable.Replacer
+	dotfiles bool
 
 	next    update
 	written *folder.Folder // what this process last wrote; nil: the next write compares all files
@@ -79,6 +80,7 @@ func (d *directory) missing() bool { return d.written != nil && folder.Missing(d
 func (d *directory) discard()      { d.next = update{} }
 
 func (d *directory) prepare(u update) (change, error) {
+	u.keys.Dotfiles = d.dotfiles
 	if d.next = u; u.reset {
 		d.written = nil
 	}

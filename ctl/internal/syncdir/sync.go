@@ -48,6 +48,7 @@ flags. The folder is then optional, and acts as confd's -prefix.`
 
 // options are the flags of sync.
 type options struct {
+	dotfiles        bool
 	templates       []string
 	check, reload   string
 	mode, owner     string
@@ -101,6 +102,7 @@ func Command(a *cli.App) *cobra.Command {
 	fs.StringVar(&o.confd, "confd", "", "directory with confd's conf.d and templates")
 	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
 	fs.StringVar(&o.owner, "owner", "", "owner of the files, as USER, USER:GROUP or :GROUP (default: unchanged)")
+	fs.BoolVar(&o.dotfiles, "dotfiles", false, folders.DotfilesUsage)
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
 	fs.DurationVar(&o.settle, "settle", release.DefaultSettle,
 		"wait until the keys have not changed for this time; without the flag, only after large transactions")
@@ -180,7 +182,7 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 		return nil, exit.BadArgsf("%w", err)
 	}
 	if len(args) > 1 && args[1] != "" {
-		j.outputs = append(j.outputs, &directory{name: args[1], access: access})
+		j.outputs = append(j.outputs, &directory{name: args[1], access: access, dotfiles: o.dotfiles})
 	}
 	for _, text := range o.templates {
 		source, name, _ := strings.Cut(text, ":")

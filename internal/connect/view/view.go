@@ -176,7 +176,11 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 func Read(
 	ctx context.Context, store coord.Store, key, end string, timeout time.Duration,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
-	return read(ctx, store, key, end, timeout, 0)
+	err = Reread(func() (err error) {
+		kvs, header, err = read(ctx, store, key, end, timeout, 0)
+		return err
+	})
+	return kvs, header, err
 }
 
 // ErrTooLarge is returned for a range that exceeds the limit of a Polls.

@@ -167,7 +167,7 @@ func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder, so
 		written, _ := last.files()
 		files = slices.Collect(maps.Values(written))
 	case first:
-		if files, err = filesBelow(root); err == nil && len(files) > 0 {
+		if files, _, err = filesBelow(root, f.Dotfiles); err == nil && len(files) > 0 {
 			err = ErrForeign
 		}
 	case s.Of != nil && s.Prefix != f.Prefix:
@@ -175,7 +175,7 @@ func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder, so
 	case s.Files != nil:
 		files = strings.FieldsFunc(*s.Files, func(r rune) bool { return r == '\n' })
 	default: // written by an earlier version, which owned the whole directory
-		files, err = filesBelow(root)
+		files, _, err = filesBelow(root, false)
 	}
 	exists := func(file string) bool {
 		_, err := root.Lstat(file)
@@ -197,14 +197,17 @@ func removeEmpty(root *os.Root, directories map[string]bool) {
 	}
 }
 
-// filesBelow returns the files below a directory, without those whose name begins with a dot.
-func filesBelow(root *os.Root) (files []string, err error) {
+// filesBelow returns the files below a directory, and the files and directories that it skips, except those of Git and kvorum.
+func filesBelow(root *os.Root, dotfiles bool) (files, skipped []string, err error) {
 	err = fs.WalkDir(root.FS(), ".", func(file string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case file == ".":
-		case strings.HasPrefix(entry.Name(), "."):
+		case isSkipped(entry.Name(), dotfiles):
+			if !isBookkeeping(entry.Name()) {
+				skipped = append(skipped, file)
+			}
 			if entry.IsDir() {
 				return fs.SkipDir
 			}
@@ -213,50 +216,56 @@ func filesBelow(root *os.Root) (files []string, err error) {
 		}
 		return nil
 	})
-	return files, err
+	return files, skipped, err
 }
 
 // Read returns the folder of which the files below dir are a copy, as they are now.
 func Read(dir string) (Folder, error) {
-	f := Folder{Keys: map[string]Entry{}}
+	f, _, err := readFiles(dir, false)
+	return f, err
+}
+
+// readFiles is Read, and also returns what filesBelow skips.
+func readFiles(dir string, dotfiles bool) (f Folder, skipped []string, err error) {
+	f = Folder{Keys: map[string]Entry{}}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return f, err
+		return f, nil, err
 	}
 	defer root.Close()
-	files, err := filesBelow(root)
+	files, skipped, err := filesBelow(root, dotfiles)
 	if err != nil {
-		return f, err
+		return f, nil, err
 	}
 	s, err := readState(root)
 	if err == nil && s.Incomplete {
 		err = errIncomplete
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return f, err
+		return f, nil, err
 	}
 	f.Revision, f.History, f.Prefix = s.Revision, s.History, s.Prefix
 	slices.Sort(files)
 	for _, file := range files {
 		key, err := keyOf(file)
 		if err != nil {
-			return f, err
+			return f, nil, err
 		}
 		// A link is read if it leads to a file in the directory, as in the volumes of Kubernetes.
 		if info, err := root.Stat(file); err != nil {
-			return f, err
+			return f, nil, err
 		} else if !info.Mode().IsRegular() { // a read from a pipe may wait forever
-			return f, fmt.Errorf("%s is not a regular file", file)
+			return f, nil, fmt.Errorf("%s is not a regular file", file)
 		}
 		value, err := root.ReadFile(file)
 		if err != nil {
-			return f, err
+			return f, nil, err
 		}
 		e := s.Keys[key]
 		e.Value = value
 		if err := f.add(key, e); err != nil {
-			return f, err
+			return f, nil, err
 		}
 	}
-	return f, nil
+	return f, skipped, nil
 }

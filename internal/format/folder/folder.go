@@ -16,6 +16,9 @@ type Folder struct {
 	History  string // the history ID to which Revision belongs; "": not known
 	Prefix   string // the keys' prefix in the store; only a directory's state file records it
 	Keys     map[string]Entry
+
+	// Dotfiles makes a name such as .env a file with that name. Otherwise its dot is escaped.
+	Dotfiles bool
 }
 
 // Entry is the value of a key.

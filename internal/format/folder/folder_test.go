@@ -75,7 +75,7 @@ func TestDirectory_RoundTrip(t *testing.T) {
 	for seed := range uint64(10) { // each time, the files of the last one are replaced
 		f := random(rand.New(rand.NewPCG(seed, 1)), 30)
 		maps.DeleteFunc(f.Keys, func(key string, _ Entry) bool { // longer than the name of a file
-			return slices.ContainsFunc(strings.Split(key, "/"), func(part string) bool { return len(fileName(part)) > 250 })
+			return slices.ContainsFunc(strings.Split(key, "/"), func(part string) bool { return len(fileName(part, false)) > 250 })
 		})
 		if _, err := Write(dir, f, nil); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)

@@ -32,10 +32,11 @@ func FuzzDocument(f *testing.F) {
 }
 
 func FuzzFileOf(f *testing.F) {
-	f.Add("../a//%41/.b\xff", true)
-	f.Fuzz(func(t *testing.T, key string, isFolder bool) {
+	f.Add("../a//%41/.b\xff", true, false)
+	f.Add("../.git/./.env/.kvorum.yaml", false, true)
+	f.Fuzz(func(t *testing.T, key string, isFolder, dotfiles bool) {
 		_, _ = keyOf(key) // any name may be in a directory
-		file := fileOf(key, isFolder)
+		file := fileOf(key, isFolder, dotfiles)
 		if got, err := keyOf(file); got != key || err != nil || !fs.ValidPath(file) {
 			t.Fatalf("%q is the file %q, which is read as %q, %v", key, file, got, err)
 		}

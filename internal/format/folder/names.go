@@ -17,10 +17,10 @@ const mark = "%"
 
 // fileOf returns the path of the file for a key, with slashes. A key that is also a folder
 // needs a name that differs from that of the directory.
-func fileOf(key string, isFolder bool) string {
+func fileOf(key string, isFolder, dotfiles bool) string {
 	parts := strings.Split(key, "/")
 	for i, part := range parts {
-		parts[i] = fileName(part)
+		parts[i] = fileName(part, dotfiles)
 	}
 	path := strings.Join(parts, "/")
 	if isFolder {
@@ -29,7 +29,7 @@ func fileOf(key string, isFolder bool) string {
 	return path
 }
 
-func fileName(part string) string {
+func fileName(part string, dotfiles bool) string {
 	if part == "" {
 		return mark
 	}
@@ -37,7 +37,7 @@ func fileName(part string) string {
 	for i := 0; i < len(part); {
 		r, n := utf8.DecodeRuneInString(part[i:])
 		invalid := r == utf8.RuneError && n == 1
-		leadingDot := r == '.' && i == 0
+		leadingDot := i == 0 && isSkipped(part, dotfiles)
 		if invalid || !unicode.IsPrint(r) || r == '%' || r == '\\' || leadingDot {
 			for _, b := range []byte(part[i : i+n]) {
 				fmt.Fprintf(&out, "%%%02X", b)
@@ -48,6 +48,26 @@ func fileName(part string) string {
 		i += n
 	}
 	return out.String()
+}
+
+// isSkipped reports whether a file or directory with a name is never the copy of a key. A key with that name is escaped.
+func isSkipped(name string, dotfiles bool) bool {
+	switch {
+	case !strings.HasPrefix(name, "."):
+		return false
+	case name == ".", strings.HasPrefix(name, ".."): // FD2; a volume of Kubernetes also has each file again in ..data
+		return true
+	}
+	return !dotfiles || isBookkeeping(name)
+}
+
+var gitNames = []string{".git", ".gitattributes", ".gitignore", ".gitkeep", ".gitmodules"}
+
+// isBookkeeping reports whether a name that begins with a dot belongs to Git or kvorum. Some file systems ignore the case
+// of a name, and dots and spaces at its end.
+func isBookkeeping(name string) bool {
+	name = strings.ToLower(strings.TrimRight(name, ". "))
+	return slices.Contains(gitNames, name) || strings.Contains(name, ".kvorum")
 }
 
 // keyOf returns the key for the path of a file, with slashes.
@@ -108,7 +128,7 @@ func (f Folder) files() (map[string]string, error) {
 	files := make(map[string]string, len(f.Keys))
 	var long []string
 	for key := range f.Keys {
-		files[key] = fileOf(key, folders[key])
+		files[key] = fileOf(key, folders[key], f.Dotfiles)
 		if slices.ContainsFunc(strings.Split(files[key], "/"), func(name string) bool { return len(name) > nameBytesMax }) {
 			long = append(long, key)
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"path"
 	"regexp"
 	"strings"
 )
@@ -151,8 +152,8 @@ func withPasteHint(err error, text []byte) error {
 }
 
 // ParseDirectory is like Read, and warns of files that look like the backups of an editor.
-func ParseDirectory(dir string) (Document, error) {
-	f, err := Read(dir)
+func ParseDirectory(dir string, dotfiles bool) (Document, error) {
+	f, skipped, err := readFiles(dir, dotfiles)
 	d := Document{Folder: f, Origin: PrintableLine(f.Prefix)}
 	for _, name := range f.Names() {
 		if original, found := strings.CutSuffix(name, "~"); found {
@@ -160,6 +161,13 @@ func ParseDirectory(dir string) (Document, error) {
 				d.Warnings.addf("%q looks like an editor's backup file, and is read as a key", name)
 			}
 		}
+	}
+	for _, file := range skipped { // all of them, regardless of warningsMax
+		reason := "a dot: add --dotfiles to include it"
+		if isSkipped(path.Base(file), true) {
+			reason = "two dots"
+		}
+		d.Warnings = append(d.Warnings, fmt.Sprintf("%q is skipped, because its name begins with %s", file, reason))
 	}
 	return d, err
 }

@@ -81,7 +81,8 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 	p := &Applied{Leases: map[int64]int64{}}
 	p.Base = p.base(doc, t)
 	var deletions []Change
-	var written, deleted tally    // keys with a TTL
+	var written, deleted tally // keys with a TTL
+	var internal tally
 	occupied := map[string]bool{} // the keys of empty mappings that have other keys below them
 	unvisited := len(doc.Keys)
 	err := Join(keysOf(doc), t.Folder, func(name string, inDoc, stored Key) {
@@ -96,6 +97,8 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		kept := surplus && !o.Prune && !doc.Replaces(name)
 		equal := inDoc.Exists() && stored.Exists() && bytes.Equal(want.Value, stored.Value)
 		switch {
+		case IsInternal(t.Prefix+name, t.Prefix):
+			internal.addIf(!kept && !equal, t.Prefix+name)
 		case o.Without.Contain(name) && !o.Except[name]:
 			p.LeftOutDiffers = p.LeftOutDiffers || !(kept || equal)
 		case kept:
@@ -128,6 +131,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return c.Revision == 0 && occupied[c.Key] })
 	p.warnAbout(written, losesTTL)
 	p.warnAbout(deleted, deletesTTL)
+	p.warnAbout(internal, sparesInternal)
 	if err == nil && !o.Force {
 		err = p.markDeleted(t)
 	}
@@ -254,6 +258,9 @@ func (p *Applied) ReplaceLeases(resolve func(id, ttl int64) (int64, error)) (err
 // not show. If it is 0, the document may take the revision of now.
 func Drift(doc folder.Document, base int64, now Folder) (n int, err error) {
 	err = Join(keysOf(doc), now, func(name string, inDoc, stored Key) {
+		if IsInternal(now.Prefix+name, now.Prefix) {
+			return
+		}
 		same := inDoc.Exists() && bytes.Equal(doc.Keys[name].Value, stored.Value)
 		if !stored.Exists() || (stored.Revision > base && !same) {
 			n++

@@ -33,9 +33,13 @@ const (
 func Copy(from, to Folder, mode Mode, ttls TTLs) (*Copied, error) {
 	p := &Copied{}
 	var deletions []Change
-	var expiring, leased tally
+	var expiring, leased, internal tally
 	err := Join(from, to, func(name string, source, stored Key) {
 		if !source.Exists() {
+			return
+		}
+		if IsInternal(to.Prefix+name, to.Prefix) || (mode != Duplicate && IsInternal(source.Name, from.Prefix)) {
+			internal.addIf(true, source.Name)
 			return
 		}
 		movesTTL := mode != Duplicate && source.Expires
@@ -59,6 +63,7 @@ func Copy(from, to Folder, mode Mode, ttls TTLs) (*Copied, error) {
 	})
 	p.warnAbout(expiring, losesTTL)
 	p.warnAbout(leased, losesLease)
+	p.warnAbout(internal, sparesInternal)
 	if err == nil && mode == Move {
 		err = checkDisjoint(p.Changes, deletions)
 	}

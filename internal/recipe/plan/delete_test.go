@@ -29,9 +29,9 @@ func TestDeleteRange_CoversTheRangeWithoutGaps(t *testing.T) {
 		for i := range keys {
 			keys[i].Name = fmt.Sprintf("k%05d", i)
 		}
-		steps, err := DeleteRange([]byte("k"), []byte("l"), 9, List(keys))
+		p, err := DeleteRange([]byte("k"), []byte("l"), 9, List(keys))
 		var got []string
-		for _, s := range steps {
+		for _, s := range p.Steps {
 			guard, op := s.Txn.Compare[0], s.Txn.Success[0].GetRequestDeleteRange()
 			if string(guard.Key) != string(op.Key) || string(guard.RangeEnd) != string(op.RangeEnd) {
 				t.Errorf("%v does not guard %v", guard, op)

@@ -4,6 +4,7 @@
 //	PL1: a transaction fails if a key that it writes has changed since it was read, so it takes effect at most once.
 //	PL2: a key appears at most once in a plan, so the changes can be split into transactions at any point.
 //	PL3: a move writes all copies before it deletes the first original.
+//	PL4: a plan for a folder changes no key below InternalPrefix, unless the folder lies there.
 package plan
 
 import (

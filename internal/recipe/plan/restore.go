@@ -23,7 +23,9 @@ type Restored struct {
 // Restore plans to undo differences. later lists the keys that have changed since the second revision of undo, and is
 // nil if that is the current one. Keys that had a lease at either revision are skipped: a restore would revive an
 // expired lock permanently, or delete a live one.
-func Restore(undo, later Differences, ttls TTLs) (*Restored, error) {
+//
+// prefix is that of the restored folder. For keys that the user has named one by one, it is InternalPrefix.
+func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, error) {
 	changedLater := map[string]bool{}
 	if later != nil {
 		for d, err := range later {
@@ -35,11 +37,14 @@ func Restore(undo, later Differences, ttls TTLs) (*Restored, error) {
 	}
 	p := &Restored{}
 	var written, deleted tally // keys with a TTL
+	var internal tally
 	for d, err := range undo {
 		expires := d.From.Expires || d.To.Expires
 		switch {
 		case err != nil:
 			return nil, err
+		case IsInternal(d.Name, prefix):
+			internal.addIf(true, d.Name)
 		case expires && ttls == SkipTTLs:
 			p.skip(true)
 		case d.From.Lease != 0 || d.To.Lease != 0:
@@ -57,5 +62,6 @@ func Restore(undo, later Differences, ttls TTLs) (*Restored, error) {
 	}
 	p.warnAbout(written, losesTTL)
 	p.warnAbout(deleted, deletesTTL)
+	p.warnAbout(internal, sparesInternal)
 	return p, nil
 }

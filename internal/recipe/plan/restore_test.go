@@ -42,7 +42,7 @@ func TestRestore(t *testing.T) {
 			if test.now != "" {
 				later = differencesOf(parseFolder("", test.until), parseFolder("", test.now))
 			}
-			p, err := Restore(differencesOf(parseFolder("", test.at), parseFolder("", test.until)), later, test.ttls)
+			p, err := Restore("", differencesOf(parseFolder("", test.at), parseFolder("", test.until)), later, test.ttls)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,7 +58,7 @@ func TestRestore_FailsIfKeysCannotBeRead(t *testing.T) {
 	none := parseFolder("", "")
 	good, bad := differencesOf(none, none), differencesOf(none, failing("", "a=1"))
 	for _, pair := range [][2]Differences{{good, bad}, {bad, good}} {
-		if _, err := Restore(pair[0], pair[1], ChangeTTLs); !errors.Is(err, errRead) {
+		if _, err := Restore("", pair[0], pair[1], ChangeTTLs); !errors.Is(err, errRead) {
 			t.Errorf("the error is %v", err)
 		}
 	}
