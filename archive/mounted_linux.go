@@ -30,21 +30,21 @@ func checkMounts(path, wanted, mounted string) error {
 	if err != nil {
 		return nil
 	}
-	path = resolve(path)
+	path = resolvePath(path)
 	present := host.MountPoints(mounted) // the kernel lists them without symbolic links
 	for _, point := range host.MountPoints(wanted) {
 		if slices.Contains(present, point) {
 			continue // do not resolve a mounted point: it may be an unrelated share that hangs
 		}
-		if target := resolve(point); below(path, target) && !slices.Contains(present, target) {
+		if target := resolvePath(point); below(path, target) && !slices.Contains(present, target) {
 			return fmt.Errorf("%s is not mounted: run \"mount %s\", or remove it from /etc/fstab", point, point)
 		}
 	}
 	return nil
 }
 
-// resolve follows the symbolic links in an absolute path whose end, or the target of whose link, may not exist.
-func resolve(path string) string {
+// resolvePath follows the symbolic links in an absolute path whose end, or the target of whose link, may not exist.
+func resolvePath(path string) string {
 	const linksMax = 40 // as in Linux
 	for range linksMax {
 		resolved, rest := "/", strings.Split(path, "/")

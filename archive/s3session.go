@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
@@ -23,6 +22,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 const (
@@ -143,19 +144,16 @@ func usePortableRequests(stack *middleware.Stack) error {
 
 func (s *s3Session) newHTTPClient(settings awsSettings, endpoint *s3Endpoint) s3.HTTPClient {
 	jar, _ := cookiejar.New(nil) // for load balancers with sticky sessions; never fails
+	transport := resolve.NewTransport(nil, &tls.Config{RootCAs: settings.rootCAs()})
+	transport.Proxy = http.ProxyFromEnvironment
+	transport.TLSHandshakeTimeout = 10 * time.Second
+	transport.IdleConnTimeout = time.Minute
+	transport.DisableCompression = true
 	client := &http.Client{
 		Jar:           jar,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		// timeoutTransport is the only timeout for responses.
-		Transport: timeoutTransport{&http.Transport{
-			Proxy:               http.ProxyFromEnvironment,
-			DialContext:         (&net.Dialer{}).DialContext,
-			TLSClientConfig:     &tls.Config{RootCAs: settings.rootCAs()},
-			TLSHandshakeTimeout: 10 * time.Second,
-			MaxIdleConnsPerHost: 16,
-			IdleConnTimeout:     time.Minute,
-			DisableCompression:  true,
-		}, &s.stallTimeout},
+		Transport: timeoutTransport{transport, &s.stallTimeout},
 	}
 	return smithyhttp.ClientDoFunc(func(request *http.Request) (*http.Response, error) {
 		response, err := client.Do(request)

@@ -244,12 +244,12 @@ func ReasonOf(rejected error) error {
 	if rejected == nil {
 		return nil
 	}
-	code, reason, _ := strings.Cut(rejected.Error(), " desc = ")
-	if known := rpctypes.Error(errors.New(reason)); errors.As(known, new(rpctypes.EtcdError)) {
+	reason := coord.ParseCancelReason(rejected.Error())
+	if known := rpctypes.Error(errors.New(reason.Message())); errors.As(known, new(rpctypes.EtcdError)) {
 		return known
 	}
-	if strings.HasSuffix(code, codes.PermissionDenied.String()) {
-		return status.Error(codes.PermissionDenied, reason)
+	if reason.Code() == codes.PermissionDenied {
+		return reason.Err()
 	}
 	return rejected
 }

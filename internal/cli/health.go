@@ -51,7 +51,8 @@ func ReadHealth(ctx context.Context, endpoint string, config *tls.Config, serial
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return resolve.NewDialer(ctx).Dial(ctx, resolve.DirectFirst, network, address, 0)
 	}
-	transport := &http.Transport{DialContext: dial, TLSClientConfig: config, DisableKeepAlives: true}
+	transport := resolve.NewTransport(dial, config)
+	transport.DisableKeepAlives = true
 	defer transport.CloseIdleConnections() // also ends a dial or handshake, which would outlast ctx
 	response, err := transport.RoundTrip(request)
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // peerClient sends requests to the peer URL of one member, which runs etcd or kvorum.
@@ -22,12 +24,12 @@ func newPeerClient(dial DialFunc, cluster uint64, address string) peerClient {
 	if u, err := url.Parse(address); err == nil && u.Host != "" {
 		c.host = u.Host
 	}
-	c.transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	c.transport = resolve.NewTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
 		// The transport continues a dial after its request has timed out, and uses the connection for the next one.
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		return dial(ctx, address)
-	}}
+	}, nil)
 	return c
 }
 

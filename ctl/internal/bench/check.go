@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/load"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
@@ -374,7 +375,7 @@ func (cs *connections) residentMemory(ctx context.Context) (float64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("reading metrics: %w", err)
 	}
-	transport := &http.Transport{TLSClientConfig: cfg.TLS}
+	transport := resolve.NewTransport(nil, cfg.TLS)
 	defer transport.CloseIdleConnections()
 	response, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 	"sync"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // ParseHeaders parses texts of the form "Name: value". Its errors omit the values, which may be secrets.
@@ -52,10 +54,9 @@ func (c *httpCheck) run(ctx context.Context) error {
 	request.Host = c.Header.Get("Host")
 	request.Header.Set("User-Agent", "kvorum-check")
 	maps.Copy(request.Header, c.Header)
-	client := http.Client{
-		Transport:     &http.Transport{TLSClientConfig: c.tlsConfig(), DisableKeepAlives: true},
-		CheckRedirect: c.redirect,
-	}
+	transport := resolve.NewTransport(nil, c.tlsConfig())
+	transport.DisableKeepAlives = true
+	client := http.Client{Transport: transport, CheckRedirect: c.redirect}
 	defer client.CloseIdleConnections() // also ends a dial or handshake, which would outlast ctx
 	response, err := client.Do(request)
 	if err != nil {

@@ -80,9 +80,7 @@ func Handshake(ctx context.Context, raw net.Conn, address string, config *tls.Co
 		config = config.Clone()
 		config.ServerName = cmp.Or(host, address)
 	}
-	// The kernel accepts connections for a frozen process, and http.Transport continues a dial after its request has ended.
-	const timeout = time.Minute
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	conn := tls.Client(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {

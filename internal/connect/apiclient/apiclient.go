@@ -71,17 +71,15 @@ func New(o Options) *Client {
 			// A machine may have HTTPS_PROXY for other programs, with a proxy that cannot reach the cluster.
 			return o.Dialer.Dial(ctx, resolve.DirectFirst, e.Network, e.Address, o.DialTimeout)
 		}
-		c.transports = append(c.transports, &http.Transport{
-			MaxIdleConnsPerHost: 64,
-			DialContext:         dial,
-			DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-				raw, err := dial(ctx, network, address)
-				if err != nil {
-					return nil, err
-				}
-				return resolve.Handshake(ctx, raw, address, cmp.Or(o.TLS(), new(tls.Config)))
-			},
-		})
+		t := resolve.NewTransport(dial, nil)
+		t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			raw, err := dial(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return resolve.Handshake(ctx, raw, address, cmp.Or(o.TLS(), new(tls.Config)))
+		}
+		c.transports = append(c.transports, t)
 	}
 	return c
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
@@ -162,8 +162,7 @@ func (s watchStream) Recv() (*pb.WatchResponse, error) {
 	case r.Created && (r.CancelReason != "" || r.CompactRevision == 0): // see watcher
 		r.Canceled, r.CancelReason = false, cmp.Or(r.CancelReason, "the server has rejected the watch")
 	case r.CancelReason != "" && r.CompactRevision == 0:
-		_, text, _ := strings.Cut(r.CancelReason, " desc = ")
-		r.Canceled, r.CancelReason = false, cmp.Or(text, r.CancelReason)
+		r.Canceled, r.CancelReason = false, coord.ParseCancelReason(r.CancelReason).Message()
 	}
 	return r, err
 }

@@ -2,8 +2,6 @@ package coord
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -161,8 +159,7 @@ func (s *loginStream) Context() context.Context     { return s.ctx }
 // watch stream stays open after a rejection, and cancels the watcher with the text of the error.
 func (s *loginStream) attemptsAfter(response any, err error) int {
 	if r, ok := response.(*pb.WatchResponse); ok && err == nil && r.Canceled {
-		_, text, _ := strings.Cut(r.CancelReason, "desc = ")
-		err = errors.New(text)
+		err = ParseCancelReason(r.CancelReason).Err()
 		if _, own := s.tokens.(ownTokens); own && Is(err, rpctypes.ErrPermissionDenied) {
 			return 2 // etcd 3.4 reports an expired token in this way, but a second denial means a missing permission
 		}

@@ -25,7 +25,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -275,9 +274,7 @@ func lineageOf(ctx context.Context, store coord.Store, timeout time.Duration) (l
 
 // cancelError converts the reason for which the store has canceled a watcher, the text of a gRPC error.
 func cancelError(reason string) error {
-	if _, text, ok := strings.Cut(reason, " desc = "); ok {
-		reason = text
-	}
+	reason = coord.ParseCancelReason(reason).Message()
 	if reason == rpctypes.ErrPermissionDenied.Error() {
 		return rpctypes.ErrGRPCPermissionDenied
 	}

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
@@ -24,21 +25,18 @@ type httpForwarder struct {
 
 func (h *httpForwarder) init(u *Upstream) {
 	h.up = u
-	h.transport = &http.Transport{
-		DialContext: func(ctx context.Context, _, host string) (net.Conn, error) {
-			address, err := addressOf(host)
-			if err != nil {
-				return nil, err
-			}
-			conn, err := u.connect(ctx, address, "http/1.1")
-			if err != nil {
-				err = failover.DialError{Err: err}
-			}
-			return conn, err
-		},
-		MaxIdleConnsPerHost: 64,
-		DisableCompression:  true,
-	}
+	h.transport = resolve.NewTransport(func(ctx context.Context, _, host string) (net.Conn, error) {
+		address, err := addressOf(host)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := u.connect(ctx, address, "http/1.1")
+		if err != nil {
+			err = failover.DialError{Err: err}
+		}
+		return conn, err
+	}, nil)
+	h.transport.DisableCompression = true
 }
 
 // http.Transport keeps idle connections by host, but an address also has a

@@ -1,0 +1,19 @@
+package resolve
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"time"
+)
+
+// handshakeTimeout limits a TLS handshake. The kernel accepts connections for a frozen process, and http.Transport continues a
+// dial after its request has ended. Without a limit, each request to such a process would leak a connection.
+const handshakeTimeout = time.Minute
+
+// NewTransport returns the transport on which every HTTP client of kvorum builds. It uses no HTTP proxy unless dial does.
+// Either argument may be nil, for the default of net/http.
+func NewTransport(dial func(ctx context.Context, network, address string) (net.Conn, error), config *tls.Config) *http.Transport {
+	return &http.Transport{DialContext: dial, TLSClientConfig: config, TLSHandshakeTimeout: handshakeTimeout, MaxIdleConnsPerHost: 64}
+}

@@ -1,0 +1,32 @@
+package repository
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// A fix to one copy of this code would miss the others.
+func TestSharedCode_HasOneCopy(t *testing.T) {
+	owners := map[string]string{
+		"http.Transport{": "internal/base/resolve/transport.go",
+		`desc = "`:        "internal/connect/coord/cancelreason.go",
+	}
+	for _, p := range packages(t) {
+		if strings.HasPrefix(p.name(), "test/") {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			source, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for code, owner := range owners {
+				if path := p.name() + "/" + name; path != owner && strings.Contains(string(source), code) {
+					t.Errorf("%s contains %s: use the function in %s", path, code, owner)
+				}
+			}
+		}
+	}
+}
