@@ -77,12 +77,12 @@ func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (
 	r.Client = lock.Client{PID: os.Getpid(), Command: filepath.Base(os.Args[0])}
 	r.Client.Host, _ = os.Hostname()
 	var retry pause.Backoff
-	for mayPass := failover.Transient; ; mayPass = failover.Interrupts {
+	for {
 		held, err := lock.Hold(ctx, c.conn.Store, r)
 		if errors.As(err, new(*lock.BusyError)) {
 			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
 		}
-		outage := mayPass(err) || errors.Is(err, lock.ErrDropped)
+		outage := failover.Transient(err) || errors.Is(err, lock.ErrDropped)
 		if !outage || o.NoWait || !retry.Wait(ctx) {
 			return held, err
 		}

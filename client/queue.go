@@ -61,8 +61,8 @@ type WorkOptions struct {
 // once. A nil result acknowledges it. After an error it is retried with exponential backoff, and is dead after its last
 // attempt. The context of handle ends with ctx, or with the cause [ErrLost] before the claim can expire.
 //
-// Work outlasts outages. When ctx ends or the client is closed, it waits for the running jobs and returns nil; those that
-// then fail do not use up an attempt. It returns an error if a request for a job is rejected.
+// Work outlasts outages and cutovers. When ctx ends or the client is closed, it waits for the running jobs and returns nil;
+// those that then fail do not use up an attempt. It returns an error if a request for a job is rejected.
 func (c *Client) Work(ctx context.Context, queue string, handle func(context.Context, Job) error, o *WorkOptions) error {
 	o = cmp.Or(o, new(WorkOptions))
 	err := queues.CheckName(queue)

@@ -2,8 +2,10 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,6 +27,7 @@ type options struct {
 	onlyShows   bool
 	noDeadline  bool
 	lazy        bool
+	outlasts    func(error) bool // may be nil
 
 	needs        []rights.Need
 	exitByStatus bool
@@ -45,6 +48,10 @@ func NoDeadline(o *options) { o.noDeadline = true }
 // Lazy connects and logs in only with the first request, for commands that must start during an outage or use only
 // HTTP. The command explains outages itself.
 func Lazy(o *options) { o.lazy = true }
+
+// Outlasting starts a command although connecting or logging in has failed with a matching error. It prints the error as a
+// warning, and logs in with a later request.
+func Outlasting(matches func(error) bool) Option { return func(o *options) { o.outlasts = matches } }
 
 // Needs declares the permissions that a command needs. If a request is denied, its error says how to grant those that the
 // user lacks. A command without this option needs the role root.
@@ -119,7 +126,15 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 	if o.lazy {
 		return s, nil
 	}
-	if err := s.connect(ctx); err != nil {
+	switch err := s.connect(ctx); {
+	case err == nil:
+	case o.outlasts != nil && o.outlasts(err) && ctx.Err() == nil:
+		f := a.Explain(ctx, s.Config, err)
+		fmt.Fprintf(o.warnings, "Warning: %v; retrying.\n", f.Err)
+		if f.Hint != "" {
+			fmt.Fprintln(o.warnings, strings.ReplaceAll(f.Hint, Program, a.Called))
+		}
+	default:
 		s.Close()
 		return nil, err
 	}

@@ -75,7 +75,7 @@ func (s *Session) WarnWithoutQuorum(ctx context.Context) {
 	defer cancel()
 	// Unlike a read of a key, this needs no permission.
 	_, err := pb.NewClusterClient(s.Store.Conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
-	if failover.Transient(err) {
+	if failover.Transient(err) && !failover.Misdirected(err) {
 		s.warnOfStale()
 	}
 }

@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -32,15 +33,15 @@ func TestLearner_IsNotFloodedWithHealthChecks(t *testing.T) {
 	})
 }
 
-// A proxy or balancer may reach only a learner for a moment, as after a restore. A worker that starts at one is misconfigured.
-func TestLearner_EndsOnlyTheWorkThatBeginsThere(t *testing.T) {
+// A proxy or balancer may reach only a learner for a moment, as after a restore.
+func TestLearner_EndsNoWorkerOrWaitingLock(t *testing.T) {
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		learner := c.add("learner", "--spare=1h", "--join="+strings.Join(c.all.Endpoints(), ","))
 		learner.start()
 		learner.awaitReady()
 		handle := func(context.Context, client.Job) error { return nil }
-		if err := c.program("", learner.url).Work(within(t), "q", handle, nil); err == nil {
-			t.Error("a worker that lists only a learner reports no error")
+		if _, err := c.program("", learner.url).Enqueue(within(t), "q", nil, nil); !strings.Contains(fmt.Sprint(err), "learner") {
+			t.Errorf("an enqueue at a learner: %v", err)
 		}
 
 		front, voter := netip.AddrPortFrom(address(99), 379), c.members[0]
@@ -50,7 +51,7 @@ func TestLearner_EndsOnlyTheWorkThatBeginsThere(t *testing.T) {
 		lead(voter)
 		_, err := c.program("", c.members[1].url).Lock(within(t), "l", nil)
 		must(t, err)
-		p, ended := c.program("", "http://"+front.String()), make(chan error, 3)
+		p, ended := c.program("", "http://"+front.String()), make(chan error, 5)
 		direct := c.program("", voter.url, learner.url) // its first poll moves to the learner without failing
 		go func() { ended <- direct.Work(t.Context(), "q", handle, nil) }()
 		go func() { ended <- p.Work(t.Context(), "q", handle, nil) }()
@@ -58,6 +59,9 @@ func TestLearner_EndsOnlyTheWorkThatBeginsThere(t *testing.T) {
 			_, err := p.Lock(t.Context(), "l", nil)
 			ended <- err
 		}()
+		late := c.program("", learner.url)
+		go func() { ended <- late.Work(t.Context(), "q", handle, nil) }()
+		go func() { ended <- errorOf(late.Lock(t.Context(), "l", nil)) }()
 		time.Sleep(time.Second)
 		lead(learner)
 		voter.kill()

@@ -306,6 +306,7 @@ func replaceMember(w *world, target string, _ time.Duration) {
 // setPassword sets the shop's password. After a new one, the team restarts its processes.
 func setPassword(w *world, target string, length time.Duration) {
 	if target == "new" {
+		defer raise(&w.newPassword)()
 		w.password.Add(1)
 	}
 	w.insist(w.passwordOf(shopUser)+"\n", "user passwd %s --interactive=false", shopUser)

@@ -11,7 +11,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // idlerName also names the idler's key, service and queue.
@@ -36,7 +35,7 @@ func (w *world) startIdler() (wake func()) {
 	}
 	p := w.machines[idlerName].start()
 	i := idler{p, p.connect(rootUser)}
-	checks := []func(){i.work(), i.watch(), i.follow(), i.resolve()} // the worker starts while the last two block
+	checks := []func(){i.watch(), i.follow(), i.resolve(), i.work()}
 	return func() {
 		defer i.client.Close()
 		defer p.kill()
@@ -127,11 +126,9 @@ func (i idler) work() (check func()) {
 		return nil
 	}
 	i.w.running.Go(func() {
-		for ok := true; ok; ok = pause.For(i.ctx, restartDelay) {
-			err := i.client.Work(i.ctx, idlerName, handle, &client.WorkOptions{TTL: ttl})
-			if i.ctx.Err() == nil && !i.w.hasCutOver() {
-				i.w.broken(progress, fmt.Errorf("an idle worker has stopped: %w", err))
-			}
+		err := i.client.Work(i.ctx, idlerName, handle, &client.WorkOptions{TTL: ttl})
+		if i.ctx.Err() == nil {
+			i.w.broken(progress, fmt.Errorf("an idle worker has stopped: %w", err))
 		}
 	})
 	return func() {

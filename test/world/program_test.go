@@ -19,7 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	recipe "github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 	"github.com/kvorum/kvorum/test/internal/model"
@@ -34,8 +34,9 @@ const (
 // A program uses every part of package client, and records what it sees.
 type program struct {
 	*process
-	client *client.Client
-	alerts chan time.Duration // receives the length of a step that is about to begin
+	client   *client.Client
+	password string             // of client
+	alerts   chan time.Duration // receives the length of a step that is about to begin
 
 	succeeded sync.Map // the time.Time of the last success, by activity
 }
@@ -47,7 +48,7 @@ func (p *program) succeed(activity string) { p.succeeded.Store(activity, time.No
 
 // runProgram runs a program until a part of it fails.
 func (w *world) runProgram(process *process) error {
-	p := &program{process: process, client: process.connect(shopUser), alerts: make(chan time.Duration)}
+	p := &program{process: process, password: w.passwordOf(shopUser), client: process.connect(shopUser), alerts: make(chan time.Duration)}
 	defer p.client.Close()
 	process.program.Store(p)
 
@@ -167,12 +168,16 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
-	// A learner may reject the first request of a restarted worker.
-	mayBeFirst := !p.isFirst && failover.Interrupts(err) && !failover.Transient(err)
-	if ctx.Err() == nil && !mayBeFirst && p.w.password.Load() == 0 && !p.w.hasCutOver() { // the supervisor would hide this
+	isLockedOut := coord.NeedsLogin(err) && p.mayHaveWrongPassword()
+	if ctx.Err() == nil && !isLockedOut { // the supervisor would hide this
 		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
 	}
 	return err
+}
+
+// mayHaveWrongPassword reports whether the password with which the process has started is being replaced, or is not set yet.
+func (p *program) mayHaveWrongPassword() bool {
+	return p.w.newPassword.Load() > 0 || p.password != p.w.passwordOf(shopUser)
 }
 
 // concurrency returns the number of jobs that the machine's program handles at a time.

@@ -51,9 +51,6 @@ func cutOver(w *world, target string, length time.Duration) {
 	w.promote(nil, length, standby.erase) // it stays down
 }
 
-// hasCutOver reports whether a cutover has begun. Its clients are not blocked, so the source may reject a worker.
-func (w *world) hasCutOver() bool { return w.machines[standbyName].current.Load() != nil }
-
 // followFlags returns the flags with which a server follows the other cluster, if it does.
 func (w *world) followFlags(p *process) []string {
 	source := w.machines[standbyName].url(clientPort)

@@ -81,6 +81,7 @@ type world struct {
 	folderLags  atomic.Bool  // the last check of the configuration has failed, or a fault has ended since
 	lostClient  atomic.Bool  // a machine other than a member is broken for good
 	password    atomic.Int64 // the number of the team's current password
+	newPassword atomic.Int64 // positive from the choice of a new one until the team has restarted its processes
 	unique      atomic.Int64
 
 	tally     tally

@@ -14,12 +14,16 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
@@ -134,11 +138,47 @@ func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store)
 	if len(h.Command) > 0 {
 		r.Client.Command = filepath.Base(h.Command[0]) // arguments may contain secrets
 	}
-	held, err := lock.Hold(ctx, s, r)
+	held, err := awaitLock(ctx, cmd, s, r)
 	if errors.As(err, new(*lock.BusyError)) {
 		return nil, &exit.Failure{Code: exitBusy, Err: err}
 	}
 	return held, err
+}
+
+// outlasts reports whether the command waits for the lock although it could not log in.
+func (h *Holder) outlasts(err error) bool {
+	return failover.Misdirected(err) && (h.wait.limit == nil || *h.wait.limit > 0)
+}
+
+// awaitLock is lock.Hold, but starts over if a cutover or an outage has cost the request its place in line.
+func awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Store, r lock.Request) (*lock.Held, error) {
+	var interrupted time.Time // of the last transient error
+	var causes outage.Causes
+	r.Retrying = func(err error) {
+		interrupted = time.Now()
+		if failover.Misdirected(err) && causes.Add(err) { // at a wrong endpoint, this wait never ends
+			fmt.Fprintf(cli.Diagnostics(cmd), "Waiting: %s.\n", status.Convert(err).Message())
+		}
+	}
+	var retry pause.Backoff
+	for began, limit := time.Now(), r.Wait; ; r.Wait = max(0, limit-time.Since(began)) {
+		held, err := lock.Hold(ctx, s, r)
+		switch {
+		case time.Since(began) >= limit:
+			return held, err
+		case errors.Is(err, lock.ErrDropped) && time.Since(interrupted) < r.TTL+r.Timeout:
+			// The lease has expired. Without a recent error, an operator has removed the entry.
+		case !failover.Transient(err):
+			return held, err
+		case interrupted.IsZero() && !failover.Misdirected(err):
+			return nil, err // scripts rely on the exit code for a cluster that has never responded
+		default:
+			r.Retrying(err)
+		}
+		if !retry.Wait(ctx) {
+			return nil, ctx.Err()
+		}
+	}
 }
 
 func (h *Holder) hold(ctx context.Context, cmd *cobra.Command, s coord.Store, held *lock.Held) error {

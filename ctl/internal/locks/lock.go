@@ -89,7 +89,7 @@ func runHolder(a *cli.App, cmd *cobra.Command, h *Holder) error {
 		h.Timeout, h.Notices = a.CommandTimeout, cli.TerminalOf(cmd)
 		h.Print = func(r *pb.RangeResponse) error { return a.Print(cmd, holderOutput((*clientv3.GetResponse)(r))) }
 		return h.Run(ctx, cmd, s.Store)
-	}, cli.Needs(rights.Write(rights.Lock(h.Name))), cli.NoDeadline)
+	}, cli.Needs(rights.Write(rights.Lock(h.Name))), cli.NoDeadline, cli.Outlasting(h.outlasts))
 }
 
 // runLocked runs a command until it ends. An interrupt must not release the

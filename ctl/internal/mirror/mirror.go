@@ -156,9 +156,7 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 	o := view.Options{Timeout: timeout, Load: m.load}
 	o.Key, o.End = view.Prefix(m.prefix)
 	var causes outage.Causes
-	mayPass := failover.Transient
 	o.Apply = func(u view.Update) error {
-		mayPass = failover.Interrupts
 		causes.End()
 		if len(u.Events) == 0 {
 			return nil
@@ -169,7 +167,7 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 		return m.copyEvents(ctx, u.Events)
 	}
 	o.Failed = func(err error) error {
-		if !mayPass(err) && status.Code(err) != codes.Unknown { // the view's own errors have no code
+		if !failover.Transient(err) && status.Code(err) != codes.Unknown { // the view's own errors have no code
 			return rpctypes.Error(err)
 		}
 		if causes.Add(err) && !errors.Is(err, view.ErrReplaced) {

@@ -53,7 +53,7 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 					query.Set("id", id)
 				}
 				added, err := worker.Enqueue(ctx, s.Conn, args[0], body, query, s.Timeout)
-				if failover.Transient(err) {
+				if failover.Transient(err) && !failover.Misdirected(err) {
 					hint := "The job may have been added. With --id, it is safe to retry the command."
 					if id == "" {
 						hint += "\nThis attempt had no --id, however, so any retry may add the job a second time."

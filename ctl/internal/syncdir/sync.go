@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
@@ -87,7 +88,8 @@ func Command(a *cli.App) *cobra.Command {
 			if err := s.configure(args); err != nil {
 				return err
 			}
-			err := a.Connect(cmd, s.follow, cli.NoDeadline, cli.Needs(s.needs()...))
+			outlasts := func(err error) bool { return !o.once && (cli.NoResponse(err) || failover.Transient(err)) }
+			err := a.Connect(cmd, s.follow, cli.NoDeadline, cli.Outlasting(outlasts), cli.Needs(s.needs()...))
 			if cmd.Context().Err() != nil {
 				return exit.ByInterrupt()
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -37,8 +38,12 @@ func Unavailable(httpStatus int) bool {
 	return httpStatus == http.StatusServiceUnavailable || httpStatus == canceled
 }
 
-// Transient reports whether a gRPC call or an HTTP request may succeed when it is repeated. It may have been executed.
+// Transient reports whether a gRPC call or an HTTP request may succeed when it is repeated. It may have been executed. No such
+// error ends a worker, a waiting lock or an agent.
 func Transient(err error) bool {
+	if Misdirected(err) {
+		return true
+	}
 	var response interface{ HTTPStatus() int }
 	if errors.As(err, &response) {
 		const noResponse = 0
@@ -54,11 +59,16 @@ func Transient(err error) bool {
 		is(rpctypes.ErrTooManyRequests) || is(rpctypes.ErrNotLeader)
 }
 
-// Interrupts is Transient for work that is already under way, which must also outlast ErrLearner: a proxy or balancer may reach
-// only a learner for a while. At the start of the work, that error more likely means a wrong endpoint.
-func Interrupts(err error) bool {
-	return Transient(err) || status.Convert(err).Message() == fault.LearnerUnsupported.Text
+// Misdirected reports whether a request was rejected, without being executed, by a server that the client should not be using: a
+// learner, a superseded source, or a standby before its promotion. Clients meet those briefly during a restore or cutover, so
+// these errors are Transient. A single operation reports them at once, since the endpoint may simply be wrong.
+func Misdirected(err error) bool {
+	// A superseded source has the error of a corrupt cluster, because it may be etcd. Real corruption also ends with a repair.
+	return isFault(err, fault.LearnerUnsupported, fault.Corrupt) || strings.HasPrefix(status.Convert(err).Message(), standbyRefusal)
 }
+
+// standbyRefusal is the text of fault.ReadOnly up to the name of the source.
+var standbyRefusal, _, _ = strings.Cut(fault.ReadOnly("SOURCE").Text, "SOURCE")
 
 func isTimeout(err error) bool {
 	return status.Code(err) == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)

@@ -221,7 +221,7 @@ func TestWatch_FailsIfItFindsOnlyLearners(t *testing.T) {
 		synctest.Wait()
 		var retry pause.Backoff
 		began, err := time.Now(), <-c.watch()
-		for Transient(err) && time.Since(began) < time.Minute && retry.Wait(t.Context()) {
+		for errors.Is(err, errLearnerUnavailable) && time.Since(began) < time.Minute && retry.Wait(t.Context()) {
 			err = <-c.watch()
 		}
 		if waited := time.Since(began); !errors.Is(err, ErrLearner) || waited < 5*time.Second || waited > 6*time.Second {

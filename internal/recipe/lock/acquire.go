@@ -42,6 +42,9 @@ type Request struct {
 
 	// Waiting, if not nil, is called when the request begins to wait, and when it is next behind a foreign key.
 	Waiting func(*BusyError)
+
+	// Retrying, if not nil, is called with each transient error that a waiting request outlasts.
+	Retrying func(error)
 }
 
 // BusyError reports that others hold the lock.
@@ -292,7 +295,10 @@ func (c *contender) wait(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case failover.Interrupts(err) && left > 0:
+		case failover.Transient(err) && left > 0:
+			if c.Retrying != nil {
+				c.Retrying(err)
+			}
 			retry.Wait(ctx)
 			continue
 		case err != nil:

@@ -225,7 +225,7 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 	}
 	var err error
 	s.Selection, err = t.participant.Select(ctx, s.Lineage, s.changed, s.asOf)
-	if errors.Is(err, ErrStale) || failover.Interrupts(err) || coord.NeedsLogin(err) {
+	if errors.Is(err, ErrStale) || failover.Transient(err) || coord.NeedsLogin(err) {
 		return false
 	}
 	prefix := t.Folder()

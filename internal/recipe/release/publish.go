@@ -339,7 +339,7 @@ func (p *publisher) promote(ctx context.Context) (err error) {
 		}
 		return ops
 	})
-	mayHaveWritten := p.step > stepBefore || failover.Transient(err)
+	mayHaveWritten := p.step > stepBefore || (failover.Transient(err) && !failover.Misdirected(err))
 	if errors.Is(err, errLockLost) && !mayHaveWritten { // the lock may have expired after a response was lost
 		s, readErr := f.readState(ctx)
 		mayHaveWritten = readErr != nil || s.Current >= p.record.Number

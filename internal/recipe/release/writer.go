@@ -113,7 +113,10 @@ func (w *writer) retry(ctx context.Context, attempt func() error) error {
 	var backoff pause.Backoff
 	for began := time.Now(); ; {
 		err := attempt()
-		mayPass := failover.Transient(err) || (w.tenure != nil && failover.Interrupts(err)) || coord.Is(err, rpctypes.ErrCompacted)
+		if w.tenure == nil && failover.Misdirected(err) {
+			return err // nothing has begun, so the caller can choose another endpoint
+		}
+		mayPass := failover.Transient(err) || coord.Is(err, rpctypes.ErrCompacted)
 		isLost := w.tenure != nil && w.tenure.Err() != nil
 		if !mayPass || isLost || time.Since(began) > retryMax || !backoff.Wait(ctx) {
 			return err

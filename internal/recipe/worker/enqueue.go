@@ -37,11 +37,14 @@ func Enqueue(
 	// The route has to recognize a repetition, which members do not report for an ID from requestid.New.
 	request.Header.Set(requestid.Header, rand.Text())
 	var retry pause.Backoff
-	for mayPass := failover.Transient; ; mayPass = failover.Interrupts {
+	for isFirst := true; ; isFirst = false {
 		// A position is renewed for each attempt, since the key in the queue outlasts this loop.
 		setPosition(ctx, conn, request.Header)
 		added, err := apiclient.Call[queue.Added](ctx, conn.API, request)
-		if !mayPass(err) || ctx.Err() != nil {
+		if isFirst && failover.Misdirected(err) {
+			return added, err // the job was certainly not added
+		}
+		if !failover.Transient(err) || ctx.Err() != nil {
 			return added, err
 		}
 		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time

@@ -73,11 +73,8 @@ type Job struct {
 
 func (w *Worker) loop(ctx context.Context) error {
 	var retry pause.Backoff
-	// The first take shows whether the endpoints are usable. It does not wait for a job, because a later outage would then
-	// look like a wrong endpoint.
-	mayPass, wait := failover.Transient, time.Duration(0)
-	for ; w.streak.wait(ctx); mayPass, wait = failover.Interrupts, pollTime {
-		j, err := w.take(ctx, wait)
+	for w.streak.wait(ctx) {
+		j, err := w.take(ctx)
 		switch {
 		case j != nil:
 			w.recovered()
@@ -85,7 +82,7 @@ func (w *Worker) loop(ctx context.Context) error {
 				return err
 			}
 		case ctx.Err() != nil:
-		case mayPass(err) && !w.Drain:
+		case failover.Transient(err) && !w.Drain:
 			if w.outage.Add(err) {
 				w.Logf("cannot take jobs, retrying: %v", err)
 			}
@@ -106,8 +103,8 @@ func (w *Worker) recovered() {
 }
 
 // take returns nil if no job is waiting.
-func (w *Worker) take(ctx context.Context, wait time.Duration) (*Job, error) {
-	timeout := pollTime + w.Conn.Timeout
+func (w *Worker) take(ctx context.Context) (*Job, error) {
+	wait, timeout := pollTime, pollTime+w.Conn.Timeout
 	if w.Drain {
 		wait, timeout = 0, w.Conn.Timeout
 	}
@@ -211,7 +208,7 @@ func (w *Worker) report(ctx context.Context, j *Job, method, suffix string, quer
 	var retry pause.Backoff
 	for {
 		r, err := w.onClaim(ctx, j, method, suffix, query)
-		if errors.Is(err, tenure.ErrGone) || !failover.Interrupts(err) || !retry.Wait(ctx) {
+		if errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {
 			return r, err
 		}
 	}
