@@ -36,7 +36,7 @@ func (r receivedSnapshots) path(at staging.Position) string {
 // find returns an error unless an earlier process has left an intact snapshot that can be restored. It changes no file,
 // and must precede Machine.Activate.
 func (r receivedSnapshots) find(machine *state.Machine, at staging.Position, budget *diskBudget) error {
-	area := staging.AreaOf(machine)
+	area := machine.Staging()
 	skipped := area.Recover()
 	if slices.Contains(area.Staged(), at) {
 		return nil
@@ -70,7 +70,7 @@ func (r receivedSnapshots) checkFile(machine *state.Machine, at staging.Position
 
 // restore replaces the state by the snapshot at m.
 func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error {
-	err := staging.AreaOf(machine).Install(positionOf(m))
+	err := machine.Staging().Install(positionOf(m))
 	if errors.Is(err, staging.ErrNotStaged) && r.dir != "" {
 		err = r.restoreFile(machine, positionOf(m))
 	}
@@ -91,7 +91,7 @@ func (r receivedSnapshots) restoreFile(machine *state.Machine, at staging.Positi
 // drop removes the snapshots up to an index.
 func (r receivedSnapshots) drop(machine *state.Machine, upTo uint64) error {
 	_, err := r.dropFiles(upTo)
-	return errors.Join(err, staging.AreaOf(machine).Drop(upTo))
+	return errors.Join(err, machine.Staging().Drop(upTo))
 }
 
 // dropFiles removes the files of the snapshots up to an index, and reports whether there were any.

@@ -128,7 +128,7 @@ func TestReceivedSnapshots_AreChecked(t *testing.T) {
 		if err := r.checkFile(machine, at); (err == nil) != tt.good {
 			t.Errorf("%s, as a file: %v", tt.name, err)
 		}
-		area := staging.AreaOf(machine)
+		area := machine.Staging()
 		if err := stage(area.Begin, tt.data, at); (err == nil) != tt.good || (len(area.Staged()) == 1) != tt.good || area.Receiving() {
 			t.Errorf("%s: %v; staged: %v", tt.name, err, area.Staged())
 		}

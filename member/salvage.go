@@ -11,7 +11,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/wal"
@@ -226,7 +225,7 @@ func (s *salvager) fromRows() (_ *Salvaged, err error) {
 
 // restoreReceived restores the newest received snapshot that is intact and newer than the state.
 func (s *salvager) restoreReceived(m *state.Machine) {
-	area := staging.AreaOf(m)
+	area := m.Staging()
 	for _, at := range slices.Backward(area.Staged()) {
 		if area.Install(at) == nil {
 			break

@@ -9,7 +9,6 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -29,7 +28,6 @@ type scrubber struct {
 	// Immutable.
 	*node
 	disks     *disks
-	received  receivedSnapshots
 	waitSwept func(context.Context, state.Revision) error
 	oldData   func() ([]string, error) // see Options.OldData; may be nil
 	wanted    chan struct{}            // capacity 1; sent to with mu held
@@ -122,7 +120,7 @@ func (s *scrubber) scrub(ctx context.Context) error {
 	if err := s.scrubLog(ctx); err != nil {
 		return err
 	}
-	return s.await(ctx, "waiting for a snapshot transfer to end", s.dropReceived)
+	return s.await(ctx, "waiting for a snapshot transfer to end", s.checkNoneReceived)
 }
 
 // readyToScrub returns an error unless this member has applied all committed entries, and has enough disk space.
@@ -210,13 +208,10 @@ func (s *scrubber) appliedByAll(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// dropReceived removes outdated snapshots from other members, and returns an error if any others are left. Package
-// peer removes an unfinished one when its sender does not continue it.
-func (s *scrubber) dropReceived() error {
-	if err := s.received.drop(s.machine, uint64(s.view().Index)); err != nil {
-		return err
-	}
-	if area := staging.AreaOf(s.machine); area.Receiving() || len(area.Staged()) > 0 {
+// checkNoneReceived returns an error while a snapshot from another member is on the disk. storage.Run removes an outdated one,
+// and package peer an unfinished one that its sender does not continue.
+func (s *scrubber) checkNoneReceived() error {
+	if area := s.machine.Staging(); area.Receiving() || len(area.Staged()) > 0 {
 		return errors.New("it is still receiving a snapshot")
 	}
 	return nil

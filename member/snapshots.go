@@ -52,27 +52,15 @@ func (sn *snapshots) write(ctx context.Context, index uint64, w io.Writer) (*raf
 
 // begin starts to receive a snapshot.
 func (sn *snapshots) begin() (staging.Writer, error) {
-	if err := sn.dropOutdated(); err != nil { // first, because the new one may need their space
-		return nil, err
-	}
 	if err := sn.space.admitChunk(0, 0); err != nil { // even an empty table has files, and a failed write ends the member
 		return nil, err
 	}
-	return staging.AreaOf(sn.machine).Begin()
-}
-
-// dropOutdated removes the snapshots that Raft has ignored, once the state has passed them.
-func (sn *snapshots) dropOutdated() error {
-	return sn.received.drop(sn.machine, uint64(sn.view().Index))
+	return sn.machine.Staging().Begin()
 }
 
 // take passes a snapshot to the replica after it was verified and made durable.
 func (sn *snapshots) take(message *raftpb.Message, _ string) error {
-	// This removes the new snapshot too if this member has caught up meanwhile. Raft does not restore an outdated
-	// snapshot, but must still see the message, to report its position to the leader.
-	if err := sn.dropOutdated(); err != nil {
-		return err
-	}
+	// Raft does not restore an outdated snapshot, but must still see the message, to report its position to the leader.
 	sn.noteSnapshot()
 	sn.replica.Step(message)
 	return nil

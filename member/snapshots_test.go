@@ -211,6 +211,12 @@ func TestSnapshot_IsDiscardedIfRepeatedOrOutdated(t *testing.T) {
 
 	check(t, stage(m.snapshots.begin, sent[0].data, sent[0].at))
 	check(t, m.snapshots.take(sent[0].message(), ""))
+	isRemoved := func() bool { return len(tableFolders(t, o)) == 1 }
+	wait.For(t, "the outdated snapshot is removed", isRemoved)
+
+	// The state may pass a snapshot long after Raft has ignored it. No further call then concerns that snapshot.
+	check(t, stage(m.snapshots.begin, sent[0].data, sent[0].at))
+	wait.For(t, "the ignored snapshot is removed", isRemoved)
 	check(t, errors.Join(sent[1].compare(m.View()), r.shutdown()))
 	if folders := tableFolders(t, o); len(folders) != 1 {
 		t.Errorf("after an outdated snapshot: %v", folders)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -79,7 +78,7 @@ func openStoppedTable(o StoppedOptions, fs *overlayFS, failed tableFailure, veri
 	machine, err := state.Open(options)
 	if err == nil {
 		if err = verifyFiles(machine, verify); err == nil {
-			_ = staging.AreaOf(machine).Recover() // a snapshot that is needed and missing fails the replay
+			_ = machine.Staging().Recover() // a snapshot that is needed and missing fails the replay
 			err = machine.Activate()
 		}
 		if err != nil {

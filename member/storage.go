@@ -162,7 +162,7 @@ func (s *storage) stopped(err error, endReaders func()) error {
 }
 
 // Run returns an error when the files fail. Until then it checks every second that they
-// exist, and flushes the table of a store that is too quiet to reach the other limits.
+// exist, removes outdated snapshots, and flushes the table of a store that is too quiet to reach the other limits.
 func (s *storage) Run(ctx context.Context, a *applied) error {
 	context.AfterFunc(ctx, func() { s.stop(context.Cause(ctx)) })
 	tick := time.NewTicker(min(time.Second, s.flushInterval, s.recentAge))
@@ -174,6 +174,7 @@ func (s *storage) Run(ctx context.Context, a *applied) error {
 			_ = s.machine.KeepFilesOpen() // the table reports damage itself; other errors are retried in the next round
 			s.reportLost(d.checkLog())
 		}
+		s.dropIgnoredSnapshots()
 		switch applied, durable := s.machine.Applied(); {
 		case applied == durable || durable != flushed:
 			flushed, flushedAt = durable, time.Now()
@@ -193,4 +194,15 @@ func (s *storage) Run(ctx context.Context, a *applied) error {
 		}
 	}
 	return nil
+}
+
+// dropIgnoredSnapshots removes the received snapshots that the state has passed. Raft does not report that it has ignored one,
+// for example because its sender is no longer the leader.
+func (s *storage) dropIgnoredSnapshots() {
+	if s.failure.Err() != nil {
+		return
+	}
+	if err := s.machine.Staging().Drop(uint64(s.machine.View().Index)); err != nil {
+		s.log.Warn("could not remove an outdated snapshot: the next start tries again", "error", err)
+	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
-	"github.com/kvorum/kvorum/internal/base/staging"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/leader"
@@ -78,7 +77,7 @@ func (m *Member) wireData() {
 	m.applied.countApplied = m.disks.countApplied
 	m.reclaimer = &reclaimer{node: n, disks: m.disks, defragment: m.maintenance.defragment}
 	m.scrubber = &scrubber{
-		node: n, disks: m.disks, received: received, waitSwept: m.maintenance.waitSwept, oldData: o.OldData,
+		node: n, disks: m.disks, waitSwept: m.maintenance.waitSwept, oldData: o.OldData,
 		wanted: make(chan struct{}, 1), status: backend.Scrub{State: backend.ScrubIdle},
 	}
 	m.snapshots = &snapshots{node: n, received: received, noteSnapshot: m.applied.noteSnapshot, seconds: m.metrics.snapshotSeconds}
@@ -140,7 +139,7 @@ func (m *Member) openPeers() (err error) {
 	if err != nil {
 		return err
 	}
-	staging.ReceiveInto(m.peers, m.snapshots.begin, !m.witness && m.o.State.Memory == nil)
+	m.peers.ReceiveInto(m.snapshots.begin, !m.witness && m.o.State.Memory == nil)
 	m.handleCalls()
 	members := membershipOf(m.machine.View())
 	if members.Index == 0 {

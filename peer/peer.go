@@ -272,7 +272,7 @@ type Peers struct {
 	metrics metrics
 	epoch   time.Time
 
-	// Immutable once Run is called; see staging.ReceiveInto.
+	// Immutable once Run is called; see Peers.ReceiveInto.
 	beginSnapshot func() (staging.Writer, error)
 	acceptsFiles  bool
 

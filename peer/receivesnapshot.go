@@ -13,12 +13,10 @@ import (
 	"github.com/kvorum/kvorum/internal/base/staging"
 )
 
-func init() {
-	staging.ReceiveInto = func(peers any, begin func() (staging.Writer, error), acceptsFiles bool) {
-		p := peers.(*Peers)
-		p.beginSnapshot = begin
-		p.acceptsFiles = acceptsFiles
-	}
+// ReceiveInto passes each incoming snapshot to a writer from begin, instead of storing it in a file. Options.SnapshotReceived
+// then gets no file name. If acceptsFiles is set, snapshots may contain files of the sender's table. It must be called before Run.
+func (p *Peers) ReceiveInto(begin func() (staging.Writer, error), acceptsFiles bool) {
+	p.beginSnapshot, p.acceptsFiles = begin, acceptsFiles
 }
 
 // receiveSnapshot receives the snapshot of a connection and answers whether it

@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/staging"
 )
 
-// A member passes snapshots to its state machine; see staging.ReceiveInto. Other users of this package receive them as
+// A member passes snapshots to its state machine; see Peers.ReceiveInto. Other users of this package receive them as
 // files, as members of versions up to 0.7.0 do.
 
 const (

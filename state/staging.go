@@ -12,9 +12,8 @@ import (
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
-func init() {
-	staging.AreaOf = func(machine any) staging.Area { return &machine.(*Machine).staging }
-}
+// Staging returns the snapshots that the state machine has received and not installed.
+func (m *Machine) Staging() staging.Area { return &m.staging }
 
 // stagingArea holds the snapshots that have been received from other members and are not installed.
 //

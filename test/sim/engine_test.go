@@ -342,7 +342,7 @@ func (m *member) storeReceived(metadata *raftpb.SnapshotMetadata, data []byte) b
 
 // stage builds a table from a snapshot, as package peer does with the chunks that arrive.
 func (m *member) stage(at staging.Position, data []byte) error {
-	writer, err := staging.AreaOf(m.state).Begin()
+	writer, err := m.state.Staging().Begin()
 	if err != nil {
 		return err
 	}
@@ -391,7 +391,7 @@ func (m *member) findReceived(at staging.Position) error {
 	if !m.usesPebble() {
 		return m.checkFile(at.Index)
 	}
-	area := staging.AreaOf(m.state)
+	area := m.state.Staging()
 	if skipped := area.Recover(); !slices.Contains(area.Staged(), at) {
 		return errors.Join(staging.ErrNotStaged, skipped)
 	}
@@ -414,7 +414,7 @@ func (m *member) checkFile(index uint64) error {
 // restoreReceived restores a snapshot, and removes all that are no newer.
 func (m *member) restoreReceived(index, term uint64) error {
 	d := m.engine.disk
-	if area := staging.AreaOf(m.state); m.usesPebble() {
+	if area := m.state.Staging(); m.usesPebble() {
 		if err := area.Install(staging.Position{Index: index, Term: term}); err != nil {
 			return m.engineDamaged(err)
 		}
@@ -442,7 +442,7 @@ func (m *member) received() (indexes []uint64) {
 		index, _ := strconv.ParseUint(name, 10, 64)
 		indexes = append(indexes, index)
 	}
-	for _, at := range staging.AreaOf(m.state).Staged() {
+	for _, at := range m.state.Staging().Staged() {
 		indexes = append(indexes, at.Index)
 	}
 	return indexes

@@ -1,22 +1,10 @@
 // Package staging connects the transport of snapshots to the state machine, so that a member builds its new table while
-// the snapshot arrives. Packages peer and state must not import each other, and cannot gain exported names, so they meet
-// here.
+// the snapshot arrives. Packages peer and state must not import each other, so the types that they share are here.
 package staging
 
 import (
 	"errors"
 	"io"
-)
-
-// These functions are set when their packages are initialized.
-var (
-	// AreaOf returns the Area of a *state.Machine.
-	AreaOf func(machine any) Area
-
-	// ReceiveInto makes a *peer.Peers pass each incoming snapshot to a Writer from begin, instead of storing it in a file.
-	// Options.SnapshotReceived then gets no file name. It must be called before Run. If acceptsFiles is set, snapshots may
-	// contain files of the sender's table.
-	ReceiveInto func(peers any, begin func() (Writer, error), acceptsFiles bool)
 )
 
 // Position is the last log entry that a snapshot contains.
