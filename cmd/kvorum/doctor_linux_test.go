@@ -41,8 +41,12 @@ func TestDoctor_NoticesAFrozenMemberAtOnce(t *testing.T) {
 	s.run("kvorum auth disable")
 	awaitHealthy(t, s.members[0])
 	_ = syscall.Kill(s.members[1].PID(), syscall.SIGSTOP)
-	if out := outputAt(t, "doctor", s.members[0]); strings.Contains(out, "Healthy") || strings.Contains(out, "firewall") {
-		t.Error(out)
+	doctor := exec.Command(process.Binary(t), "doctor", "--endpoints="+s.members[0].ClientURL())
+	raw, err := doctor.CombinedOutput()
+	out := strings.Join(strings.Fields(string(raw)), " ")
+	hasNoticed := doctor.ProcessState.ExitCode() == 1 && regexp.MustCompile(`(does not respond|has not responded)`).MatchString(out)
+	if !hasNoticed || strings.Contains(out, "Healthy") || strings.Contains(out, "firewall") {
+		t.Errorf("%v: %s", err, out)
 	}
 }
 

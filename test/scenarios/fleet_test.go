@@ -79,6 +79,7 @@ func (c *cluster) crowdAt(url string) {
 
 // total returns the sum of a metric over all members.
 func (c *cluster) total(name string) (sum float64) {
+	found := false
 	for _, m := range c.members {
 		r, err := c.web.Get(m.url + "/metrics")
 		must(c.t, err)
@@ -89,9 +90,12 @@ func (c *cluster) total(name string) (sum float64) {
 			if strings.HasPrefix(line, name) {
 				fields := strings.Fields(line)
 				n, _ := strconv.ParseFloat(fields[len(fields)-1], 64)
-				sum += n
+				sum, found = sum+n, true
 			}
 		}
+	}
+	if !found {
+		c.t.Errorf("no member has the metric %s", name)
 	}
 	return sum
 }
