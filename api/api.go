@@ -13,6 +13,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"io/fs"
 	"log/slog"
@@ -163,6 +164,9 @@ type Options struct {
 	// ClientCertificates returns the certificates of the connected clients, sorted by expiry. Default: there are none.
 	ClientCertificates func(maxAge time.Duration) []certificate.InUse
 
+	// CheckRevoked returns an error if a verified client certificate has been revoked. Default: none is.
+	CheckRevoked func(chains [][]*x509.Certificate) error
+
 	// Sources of the facts that a member reports to other members and to operators. By default they
 	// report nothing.
 	Connections func() int64 // number of client connections
@@ -218,6 +222,9 @@ func (o Options) withDefaults() Options {
 	o.LeaderTimeout = cmp.Or(o.LeaderTimeout, defaultLeaderTimeout)
 	if o.CertificateExpiry == nil {
 		o.CertificateExpiry = func() time.Time { return time.Time{} }
+	}
+	if o.CheckRevoked == nil {
+		o.CheckRevoked = func([][]*x509.Certificate) error { return nil }
 	}
 	if o.ClientCertificates == nil {
 		o.ClientCertificates = func(time.Duration) []certificate.InUse { return nil }
@@ -320,6 +327,7 @@ func New(o Options, backend Backend) *API {
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
 		RequestBytesMax: o.RequestBytesMax, Metrics: o.Metrics, ClientCertificates: o.ClientCertificates,
+		CheckRevoked: o.CheckRevoked,
 	}, a.gate, a.calls, backend)
 	return a
 }

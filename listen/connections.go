@@ -126,6 +126,11 @@ func (c *Credentials) permits(m *material, conn *tls.Conn, chains [][]*x509.Cert
 	return nil
 }
 
+// CheckRevoked returns an error if the certificate of an earlier connection has been revoked since.
+func (c *Credentials) CheckRevoked(chains [][]*x509.Certificate) error {
+	return c.checkRevoked(c.files.Last(), chains)
+}
+
 func (c *Credentials) checkRevoked(m *material, chains [][]*x509.Certificate) error {
 	if len(chains) > 0 && c.rules.Check != nil {
 		if err := c.rules.Check(chains[0][0]); err != nil {

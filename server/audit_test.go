@@ -288,6 +288,9 @@ func TestAudit_Writes(t *testing.T) {
 		_, err = alice.Put(t.Context(), "/a/written", "")
 		must(t, err)
 		request(t, address, "/v2/keys/a/read", "")
+		for _, route := range []string{"edit", "approve", "abort", "rollback"} {
+			exchange(t, http.MethodPost, "http://"+address+"/api/v1/releases/"+route+"?prefix=/released/", "", "")
+		}
 	})
 	text := strings.Join(auditLines(t, filepath.Join(data, "audit.log")), "\n")
 	for part, want := range map[string]int{
@@ -295,6 +298,7 @@ func TestAudit_Writes(t *testing.T) {
 		`"call":"/etcdserverpb.KV/Range","key":"/refused","result":"PermissionDenied"`:                             2,
 		`"call":"/etcdserverpb.Watch/Watch","key":"/refused","result":"PermissionDenied"`:                          1,
 		`"call":"/etcdserverpb.KV/Txn","operations":[{"op":"range","key":"/refused"}],"result":"PermissionDenied"`: 1,
+		`"key":"/released/"`:     4,
 		`"key":"/a/written"`:     1,
 		"MemberList":             0,
 		"Alarm":                  0,

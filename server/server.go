@@ -206,6 +206,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	options.Follower = standby{follower, s.Settings, s.listeners.credentials}
 	options.CertificateExpiry = s.listeners.certificateExpiry
 	options.ClientCertificates = (&clientCertificates{credentials: s.listeners.credentials}).list
+	options.CheckRevoked = s.listeners.credentials.CheckRevoked // only called with TLS
 	options.Connections = listen.ClientConnections(s.metrics).Value
 	options.Machine = s.machineFacts()
 	options.Settings, options.RecentLog = s.effective, recent.Lines

@@ -19,6 +19,8 @@ func TestManualStages_NeedThePermissionsOfAPublisher(t *testing.T) {
 	keys, releases := "readwrite /c/", "readwrite "+release.Root+"/c/"
 	n.enableUsers(map[string][]string{
 		"team": {keys, releases, "readwrite " + machines.Root + "/c/"}, "boss": {keys, releases}, "reader": {"read /c/", releases},
+		"frozen":  {"read /c/", releases, "read " + machines.Root + "/c/"},
+		"partial": {"read /c/", "readwrite /c/a", "readwrite /c/z", releases, "read " + machines.Root + "/c/"},
 	})
 	dir := t.TempDir()
 	n.start("sync", "/c/", dir+"/m", "--report", "--machine=m", "--user=team:pw")
@@ -45,10 +47,21 @@ func TestManualStages_NeedThePermissionsOfAPublisher(t *testing.T) {
 	n.as("team").want(edit, body, 400, "not valid")
 	n.as("team").want(edit+"machine=other", body, 409, "selects no machine")
 	n.as("boss").want(edit+"1:manual", body, 403, "--reports")
+	n.as("frozen").want(edit+"1:manual", body, 403, "readwrite /c/ --prefix")
 	n.as("team").want(edit+"1:manual", body, 200, `"status":"running"`)
 	n.as("team").awaits("GET releases?prefix=/c/", `"awaits_approval":true`)
 	awaitFile(t, dir+"/m/b", "x")
 	n.as("reader").want("POST releases/approve?prefix=/c/", "", 403, "")
 	n.as("boss").want("POST releases/approve?prefix=/c/&release=3&stage=1", "", 200, "")
 	n.as("team").awaits("GET releases?prefix=/c/", `"current":3`)
+
+	staged := func(document string) []string {
+		return []string{"apply", writeFile(t, dir, "c.yaml", document), "/c/", "-m=why", "--stages=1:0s", "--user=partial:pw", "--command-timeout=1m"}
+	}
+	n.fails(int(exit.Permission), "readwrite /c/ --prefix", staged("{a: 1, m: 1, z: 1}")...)
+	n.fails(0, "Release 4 changed 2 keys", staged("{a: 1, z: 1}")...)
+
+	n.as("partial").want(edit+"1:manual", `{"key":"L2Mveno=","message":"why"}`, 200, `"status":"running"`) // /c/zz
+	n.run("role revoke-permission partial /c/z --prefix --user=root:pw")
+	n.as("team").awaits("GET releases?prefix=/c/", "its author may no longer write")
 }

@@ -7,6 +7,7 @@ package httpapi
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"sync"
 	"time"
@@ -75,6 +76,7 @@ type Options struct {
 	Metrics      *metric.Registry
 
 	ClientCertificates func(maxAge time.Duration) []certificate.InUse // sorted by expiry
+	CheckRevoked       func(chains [][]*x509.Certificate) error
 
 	RequestBytesMax int // maximum size of one proposal
 }

@@ -42,7 +42,7 @@ func (a *API) releaseRoutes() []route {
 				Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases",
 				Parameters: []coord.Parameter{coord.Text("prefix", "Only folders that begin with this prefix.")},
 			},
-			handler: handle(s.listFolders), right: anyUser,
+			handler: handle(s.listFolders), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -72,14 +72,14 @@ func (a *API) releaseRoutes() []route {
 					429: "The member runs too many rollouts.",
 				},
 			},
-			handler: withFolder(s, s.edit), right: anyUser,
+			handler: withFolder(s, s.edit), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/releases", Name: "listReleases", Summary: "List a folder's releases and its running rollout",
 				Parameters: []coord.Parameter{folder}, Needs: needs(grant.Read), Consistency: coord.Linearizable,
 			},
-			handler: withFolder(s, listReleases), right: anyUser,
+			handler: withFolder(s, listReleases), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -91,7 +91,7 @@ func (a *API) releaseRoutes() []route {
 				Needs: needs(grant.Read), Statuses: map[int]string{200: "The differences.", 404: "There is no such release."},
 				Consistency: coord.Linearizable,
 			},
-			handler: withFolder(s, compareReleases), right: anyUser,
+			handler: withFolder(s, compareReleases), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -104,7 +104,7 @@ func (a *API) releaseRoutes() []route {
 				Needs:    needs(grant.ReadWrite),
 				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, or the folder has changed."},
 			},
-			handler: withFolder(s, s.rollBack), right: anyUser,
+			handler: withFolder(s, s.rollBack), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -112,7 +112,7 @@ func (a *API) releaseRoutes() []route {
 				Parameters: []coord.Parameter{folder}, Needs: needs(grant.ReadWrite),
 				Statuses: map[int]string{200: "The withdrawn release.", 409: "No rollout is running."},
 			},
-			handler: withFolder(s, s.abort), right: anyUser,
+			handler: withFolder(s, s.abort), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -124,7 +124,7 @@ func (a *API) releaseRoutes() []route {
 				Needs:    needs(grant.ReadWrite),
 				Statuses: map[int]string{200: "The approved stage.", 409: "No such stage is waiting for approval."},
 			},
-			handler: withFolder(s, s.approve), right: anyUser,
+			handler: withFolder(s, s.approve), right: anyUser, subject: aboutPrefix,
 		},
 	}
 }
@@ -235,7 +235,7 @@ func (s releases) edit(r *request, f release.Folder) (none release.Result, err e
 		return f.Publish(r.Context(), p)
 	}
 	p.Stages, p.Tolerance = stages, tolerance
-	p.Limit = release.DefaultApplyTimeout
+	p.Limit, p.Authorize = release.DefaultApplyTimeout, s.api.authorizer(r.TLS, user, p.Changes)
 	result, err := s.api.rollouts.start(r.Context(), f, p)
 	if errors.As(err, new(*release.RetryError)) {
 		err = coord.Errorf(http.StatusConflict, "%v; to risk another one, begin the stages with machine=NAME", err)

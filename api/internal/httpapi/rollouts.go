@@ -2,29 +2,40 @@ package httpapi
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"fmt"
 	"net/http"
 	"sync"
 
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/state"
 )
 
-// rolloutsMax limits the rollouts that one member runs. Each holds its folder and the reports of its machines in memory.
-const rolloutsMax = 16
+// The limits on the rollouts that one member runs. Each holds its folder and the reports of its machines in memory, so they do
+// not share the much larger reserve of the long polls.
+const (
+	rolloutsMax      = 16
+	rolloutsReserved = 32 // further ones, for users that run fewer than rolloutsPerUser (G11)
+	rolloutsPerUser  = 4
+)
 
 // rollouts runs the publishers of staged releases, which outlast their requests. Each calls the store with the
 // credentials of its request, so it has the permissions and quotas of that user, as kvorum apply would.
 type rollouts struct {
-	slots  *semaphore.Weighted
+	slots  *coord.WaitKind
 	starts chan func(context.Context)
 }
 
 func newRollouts() *rollouts {
-	return &rollouts{semaphore.NewWeighted(rolloutsMax), make(chan func(context.Context))}
+	host := coord.Host{Waits: &coord.Waits{Reserve: rolloutsReserved, Little: rolloutsPerUser}}
+	full := coord.Errorf(http.StatusTooManyRequests,
+		"this member already runs %d rollouts: wait for one to end, or use another member or kvorum apply", rolloutsMax)
+	return &rollouts{host.WaitKind(rolloutsMax, full), make(chan func(context.Context))}
 }
 
 // run runs the publishers until ctx ends.
@@ -43,9 +54,9 @@ func (ro *rollouts) run(ctx context.Context) {
 
 // start publishes a proposal, and returns once its first stage has begun. Later results are in the release's record.
 func (ro *rollouts) start(request context.Context, f release.Folder, p release.Proposal) (none release.Result, err error) {
-	if !ro.slots.TryAcquire(1) {
-		return none, coord.Errorf(http.StatusTooManyRequests,
-			"this member already runs %d rollouts: wait for one to end, or use another member or kvorum apply", rolloutsMax)
+	done, err := ro.slots.Admit(f.Store)
+	if err != nil {
+		return none, err
 	}
 	type outcome struct {
 		result release.Result
@@ -54,7 +65,7 @@ func (ro *rollouts) start(request context.Context, f release.Folder, p release.P
 	outcomes := make(chan outcome, 2) // the start and the end; the request takes the first
 	p.Started = func(r release.Result) { outcomes <- outcome{result: r} }
 	publish := func(member context.Context) {
-		defer ro.slots.Release(1)
+		defer done()
 		f.Store = coord.NewStore(connUntil{f.Store.Conn, member})
 		result, err := f.Publish(member, p)
 		outcomes <- outcome{result, err}
@@ -62,7 +73,7 @@ func (ro *rollouts) start(request context.Context, f release.Folder, p release.P
 	select {
 	case ro.starts <- publish:
 	case <-request.Done():
-		ro.slots.Release(1)
+		done()
 		return none, request.Err()
 	}
 	select {
@@ -70,6 +81,26 @@ func (ro *rollouts) start(request context.Context, f release.Folder, p release.P
 		return o.result, o.err
 	case <-request.Done():
 		return none, request.Err()
+	}
+}
+
+// authorizer returns the release.Proposal.Authorize of a request. The store checks the credentials of each call, but a waiting
+// rollout does not write the folder, and has no connection that the revocation of a certificate could close.
+func (m *member) authorizer(connection *tls.ConnectionState, user string, changes []plan.Change) func() error {
+	return func() error {
+		if connection != nil && len(connection.VerifiedChains) > 0 {
+			if err := m.options.CheckRevoked(connection.VerifiedChains); err != nil {
+				return err
+			}
+		}
+		view := m.backend.View()
+		access := view.Access(state.Principal{User: user, Revision: uint64(view.Users().Revision())})
+		for _, c := range changes {
+			if access.Write([]byte(c.Key), nil) != nil {
+				return fmt.Errorf("its author may no longer write the key %.200q", c.Key)
+			}
+		}
+		return nil
 	}
 }
 

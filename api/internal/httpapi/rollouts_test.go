@@ -56,6 +56,13 @@ func TestRollouts_OutlastTheirRequestButNotTheirMember(t *testing.T) {
 		if err := start(folder(rolloutsMax)); err == nil || !strings.Contains(err.Error(), "already runs") {
 			t.Errorf("a rollout above the limit has returned %v", err)
 		}
+		for i := range rolloutsPerUser + 1 {
+			f := folder(100 + i)
+			f.Store.User = "another"
+			if err := start(f); (err == nil) != (i < rolloutsPerUser) {
+				t.Errorf("rollout %d of another user has returned %v", i+1, err)
+			}
+		}
 		wantAfterTTL(release.Running)
 
 		began := time.Now()

@@ -1,6 +1,9 @@
 package coord
 
-import "sync"
+import (
+	"cmp"
+	"sync"
+)
 
 // Waits limits the waiting requests of a member or proxy, such as long polls. It works when zero, and is safe for
 // concurrent use.
@@ -8,13 +11,16 @@ import "sync"
 // Each kind of request has a limit, which other kinds cannot use up. With limits alone, one user that leaks requests would lock
 // out all others (G11). So beyond them there is one reserve, for users that hold few requests of all kinds together.
 type Waits struct {
+	// Immutable. If not zero, they are the size of the reserve, and the number of requests below which a user may use it.
+	Reserve, Little int
+
 	mu       sync.Mutex
 	limits   int // the sum for all kinds
 	reserved int // the number of requests in the reserve
 	byUser   map[string]int
 }
 
-// The reserve, and what a user may hold to use it, as fractions of the sum of the limits.
+// The defaults of Reserve and Little, as fractions of the sum of the limits.
 const reserveDivisor, littleDivisor = 4, 32
 
 // A WaitKind admits one kind of waiting request.
@@ -49,7 +55,7 @@ func (k *WaitKind) Admit(s Store) (done func(), _ error) {
 	defer w.mu.Unlock()
 	count := &k.held
 	if k.held >= k.limit {
-		if w.byUser[s.User] >= w.limits/littleDivisor || w.reserved >= w.limits/reserveDivisor {
+		if w.byUser[s.User] >= cmp.Or(w.Little, w.limits/littleDivisor) || w.reserved >= cmp.Or(w.Reserve, w.limits/reserveDivisor) {
 			return nil, k.exceeded
 		}
 		count = &w.reserved

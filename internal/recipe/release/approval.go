@@ -73,14 +73,12 @@ func (f Folder) Approve(ctx context.Context, user string, expected Approved) (no
 	}
 	r.Approvals = append(r.Approvals, Approval{now.Stage, user, time.Now().UTC().Truncate(time.Millisecond)})
 
-	// An approval leads to a write of the folder, so it needs that permission. The store checks it for this operation,
-	// although a transaction without comparisons never takes that branch.
-	mayWrite := kv.Nested(&pb.TxnRequest{Failure: []kv.Op{kv.Delete(f.Prefix)}})
+	permission := kv.Nested(mayWrite(f.Prefix, f.Prefix)) // an approval leads to a write of the folder
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
 	response, err := f.Store.KV.Txn(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{f.isRunning(s.rollout), kv.Modified(f.recordKey(r.Number), revision)},
-		Success: []kv.Op{f.putRecord(r), mayWrite},
+		Success: []kv.Op{f.putRecord(r), permission},
 	})
 	if err == nil && !response.Succeeded {
 		err = conflictf("stage %d of release %d has just been approved, or has ended", now.Stage, now.Release)

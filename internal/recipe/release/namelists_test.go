@@ -77,7 +77,7 @@ func TestAnnouncement_NamesTheMachinesThatCannotReadLists(t *testing.T) {
 // The sample has the keys that version 0.8.0 has added. It also fixes the list in which each name belongs.
 func TestStoredNameLists_RemainReadable(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
-		w, err := f.lock(t.Context())
+		w, err := f.lock(t.Context(), Proposal{}.authorize)
 		must(t, err)
 		defer w.close(t.Context())
 		const sample = `{"id":"%d","release":2,"changes":[],"stages":["1","50%%"],"stage":2,"round":3,"machines":[],"name_lists":2}`

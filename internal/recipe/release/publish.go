@@ -42,6 +42,10 @@ type Proposal struct {
 	Tolerance Tolerance
 	Started   func(Result) // if not nil, called once the first stage has begun
 
+	// Authorize, if not nil, ends a rollout by returning an error. It is called concurrently with each renewal of the lock, and
+	// after the last stage.
+	Authorize func() error
+
 	// Elsewhere permits other machines if those on which the same changes have just failed cannot be selected.
 	Elsewhere bool
 
@@ -111,7 +115,7 @@ func (f Folder) publishLocked(ctx context.Context, proposal Proposal) (Result, e
 	if proposal.Restores != 0 { // the bad release may be what has filled the quota
 		ctx = coord.WithQuotaReserve(ctx)
 	}
-	w, err := f.lock(ctx)
+	w, err := f.lock(ctx, proposal.authorize)
 	if err != nil {
 		return Result{}, err
 	}
@@ -158,6 +162,9 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 
 	var stages *stager
 	if len(p.Stages) > 0 && len(p.Changes) > 0 && !isUnfinished {
+		if err := p.checkWritable(ctx, p.sortedKeys()); err != nil {
+			return err
+		}
 		if stages, err = p.newStager(ctx); err != nil {
 			return err
 		}
@@ -177,7 +184,8 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	if stages == nil {
 		return p.promote(ctx)
 	}
-	if err = stages.run(ctx); err == nil {
+	err = stages.run(ctx)
+	if err = cmp.Or(p.authorize(), err); err == nil { // the stages see only the loss of the lock
 		err = p.checkUnchanged(ctx)
 	}
 	if err == nil {

@@ -42,8 +42,9 @@ type writer struct {
 	limits plan.Limits // lowered when the cluster rejects a size
 }
 
-// lock returns a writer, which the caller must close. It does not wait for another one.
-func (f Folder) lock(ctx context.Context) (*writer, error) {
+// lock returns a writer, which the caller must close. It does not wait for another one. The writer loses the lock once
+// authorize returns an error.
+func (f Folder) lock(ctx context.Context, authorize func() error) (*writer, error) {
 	w := &writer{folder: f, limits: plan.Limits{Changes: knob.Apply(knob.ReleaseStep, 1<<16), Bytes: 3 << 19}}
 	ctx, cancel := context.WithTimeout(ctx, max(LockTTL, f.Timeout))
 	defer cancel()
@@ -68,7 +69,7 @@ func (f Folder) lock(ctx context.Context) (*writer, error) {
 		w.close(ctx)
 		return nil, err
 	}
-	w.tenure = tenure.Keep(LockTTL, granted, w.renew, nil)
+	w.tenure = tenure.Keep(LockTTL, granted, func(ctx context.Context) error { return w.renew(ctx, authorize) }, nil)
 	return w, nil
 }
 
@@ -81,7 +82,10 @@ func (f Folder) errBusy(s state) error {
 }
 
 // renew also notices an abort, which deletes the lock.
-func (w *writer) renew(ctx context.Context) error {
+func (w *writer) renew(ctx context.Context, authorize func() error) error {
+	if authorize() != nil {
+		return tenure.ErrGone
+	}
 	if _, err := kv.KeepAlive(ctx, w.folder.Store, w.lease); err != nil {
 		return err
 	}
