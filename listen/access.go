@@ -44,8 +44,15 @@ var monitoring = []string{"/health", "/livez", "/readyz", "/version", "/metrics"
 // fromBrowser reports whether a browser may have sent r. After DNS rebinding, a page's GET requests have neither Origin
 // nor Sec-Fetch-Site, because they are same-origin and without TLS. But a page cannot omit Accept-Language, and most
 // browsers do not let it change User-Agent.
+//
+// Node's fetch sends "Accept-Language: *", as a page may. But it also sends Sec-Fetch-Mode, which a page cannot set, and which a
+// browser sends only together with Sec-Fetch-Site.
 func fromBrowser(r *http.Request) bool {
-	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Accept-Language", "Referer"} {
+	isNode := r.Header.Get("Accept-Language") == "*" && r.Header.Get("Sec-Fetch-Mode") != ""
+	if _, sent := r.Header["Accept-Language"]; sent && !isNode {
+		return true
+	}
+	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Referer"} {
 		if _, sent := r.Header[name]; sent {
 			return true
 		}
@@ -73,8 +80,7 @@ func (a Access) guard(next http.Handler, refused *metric.Counter) http.Handler {
 		origin, ok := a.allowsPage(r)
 		if !ok && !open {
 			refused.Inc()
-			http.Error(w, "A web page of another site sent this request.\n"+
-				"To allow that, add the page's origin to --cors.", http.StatusForbidden)
+			http.Error(w, a.explainOrigin(r, own), http.StatusForbidden)
 			return
 		}
 		if origin != "" {
@@ -89,6 +95,27 @@ func (a Access) guard(next http.Handler, refused *metric.Counter) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// explainOrigin returns the error for a request that allowsPage has rejected. own means that Origins does not apply to its path.
+func (a Access) explainOrigin(r *http.Request, own bool) string {
+	text := "A web page of another site sent this request."
+	if !own {
+		text += "\nTo allow that, add the page's origin to --cors."
+	}
+	page, err := url.Parse(r.Header.Get("Origin"))
+	if err != nil || page.Host == "" {
+		return text
+	}
+	if !strings.EqualFold(page.Host, r.Host) {
+		text += fmt.Sprintf("\nThe page is at %.300q, but the request is addressed to %.300q. If it is the console behind a reverse proxy, "+
+			"let that pass the Host header unchanged, with its port. In nginx: proxy_set_header Host $http_host;", page.Host, r.Host)
+	}
+	if r.TLS == nil && !a.knows(page.Host) {
+		text += fmt.Sprintf("\nWithout TLS to this server, a console at %.300q needs that name in --host-whitelist, "+
+			"beside the names that other clients use.", page.Hostname())
+	}
+	return text
 }
 
 // AllowsHost reports whether browsers, too, may address requests on conn to host, which may

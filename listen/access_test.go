@@ -57,6 +57,8 @@ func TestAccess(t *testing.T) {
 		{name: "a program, by another name", host: "store.example:2379", header: header{"User-Agent": "curl/8.5", "Accept-Encoding": "gzip, deflate"}, want: ok},
 		{name: "a name bound to loopback", host: "page.example:2379", method: "GET", header: browser, want: misdirected},
 		{name: "a page that hides what it can", host: "page.example:2379", method: "GET", header: header{"Accept-Language": "", "User-Agent": "curl/8.5"}, want: misdirected},
+		{name: "Node's fetch", access: own, path: "/ui/", host: "store.example:2379", header: header{"Accept-Language": "*", "Sec-Fetch-Mode": "cors", "User-Agent": "node"}, want: ok},
+		{name: "a page that imitates Node", host: "page.example:2379", method: "GET", header: header{"Accept-Language": "*", "User-Agent": "node"}, want: misdirected},
 		{name: "a browser without languages", host: "page.example:2379", method: "GET", header: header{"User-Agent": "Mozilla/5.0"}, want: misdirected},
 		{name: "a write of a page with such a name", host: "page.example:2379", header: header{"Origin": "http://page.example:2379"}, want: misdirected},
 		{name: "a health check by any name", host: "page.example", method: "GET", path: "/health", header: browser, want: ok},

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/kvorum/kvorum/internal/base/when"
 )
@@ -108,7 +109,7 @@ func parseParams(query string, body []byte, known []Parameter) (url.Values, erro
 	}
 	var more url.Values
 	if body = bytes.TrimSpace(body); bytes.HasPrefix(body, []byte("{")) {
-		more, err = parseObject(body)
+		more, err = parseObject(body, known)
 	} else {
 		more, err = url.ParseQuery(string(body))
 	}
@@ -146,10 +147,15 @@ func unknownParameter(name string, known []Parameter) error {
 
 // parseObject converts a JSON object to parameters. An array repeats a parameter, and an object repeats it with
 // values of the form NAME=VALUE.
-func parseObject(body []byte) (url.Values, error) {
+func parseObject(body []byte, known []Parameter) (url.Values, error) {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(body, &object); err != nil {
 		return nil, err
+	}
+	for _, p := range known {
+		if p.isFailure && string(object[p.Name]) == "false" {
+			delete(object, p.Name)
+		}
 	}
 	params := url.Values{}
 	for name, raw := range object {
@@ -201,6 +207,25 @@ func (r *Request) Bool(name string) (bool, error) {
 		return b, nil
 	}
 	return r.Params.Has(name), nil
+}
+
+// Failure returns the text of a failure, or "" if the request reports none. Each of the boolean parameters in verdicts reports one
+// even without a text, since many exceptions have no message.
+func (r *Request) Failure(name string, verdicts ...string) (string, error) {
+	text := r.Params.Get(name)
+	failed := text != ""
+	for _, verdict := range verdicts {
+		isSet, err := r.Bool(verdict)
+		if err != nil {
+			return "", err
+		}
+		failed = failed || isSet
+	}
+	isVisible := func(c rune) bool { return !unicode.IsSpace(c) && !unicode.IsControl(c) }
+	if failed && !strings.ContainsFunc(text, isVisible) {
+		text = "the program has reported a failure without a reason"
+	}
+	return text, nil
 }
 
 // Duration returns a parameter that is a duration in [least, most], or otherwise if it is missing.

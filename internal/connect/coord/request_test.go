@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -22,4 +23,19 @@ func FuzzParseParams(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestFailure_DoesNotDependOnAText(t *testing.T) {
+	known := []Parameter{Failure("error", ""), Boolean("failed", ""), Boolean("broken", "")}
+	for body, want := range map[string]bool{
+		"": false, "error=": false, "failed=false&error=": false, `{"error": false }`: false, `{"error":null,"failed":false}`: false,
+		"error=x": true, "failed=true": true, "failed=true&error=%0A": true, "broken=true&error=": true, "failed=false&error=x": true,
+		`{"error":true}`: true, `{"error":"false"}`: true, `{"error":null,"failed":true}`: true,
+	} {
+		params, errParse := parseParams("", []byte(body), known)
+		text, err := (&Request{Params: params}).Failure("error", "failed", "broken")
+		if errParse != nil || err != nil || (strings.TrimSpace(text) != "") != want {
+			t.Errorf("%s: got %q, %v and %v", body, text, errParse, err)
+		}
+	}
 }

@@ -152,10 +152,17 @@ type Parameter struct {
 	Kind        Kind
 	Description string
 	IsRequired  bool // only for the OpenAPI description; the route itself must check it
+
+	isFailure bool // see Failure
 }
 
 // Text returns a parameter whose value is any bytes.
 func Text(name, description string) Parameter { return newParameter(TextKind, name, description) }
+
+// Failure returns a text parameter that reports a failure unless it is empty. The JSON value false counts as empty.
+func Failure(name, description string) Parameter {
+	return Parameter{Name: name, Kind: TextKind, Description: description, isFailure: true}
+}
 
 // List returns a parameter that may be repeated.
 func List(name, description string) Parameter { return newParameter(ListKind, name, description) }

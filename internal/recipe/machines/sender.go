@@ -27,6 +27,9 @@ type Sender struct {
 
 // NewStatelessSender returns a Sender for one request of a process that keeps no connection. token identifies the
 // process. If it is empty, the first request of a process is all that distinguishes it from its predecessor.
+//
+// Another request may withdraw the report meanwhile. So once the sender has stored it, Send returns services.ErrWithdrawn instead
+// of creating it again.
 func NewStatelessSender(token string, isFirst bool) *Sender {
 	w := copyWriter{claim: func(r *services.Registration) *services.Claim {
 		switch {
@@ -157,13 +160,14 @@ type copyWriter struct {
 	last     *services.Registration // nil before the first attempt
 	mark     *services.Registration // nil unless the process is a twin
 	standing *services.Standing     // nil unless the last attempt has succeeded
+	storedAt int64                  // with claim: a revision at which this writer had stored the copy
 	retryAt  time.Time              // zero unless the last attempt was denied
 }
 
 func (w *copyWriter) send(ctx context.Context, store coord.Store, r *services.Registration) error {
 	switch {
 	case w.claim != nil:
-		r.Claim = w.claim(r)
+		r.Claim, r.Renews = w.claim(r), w.storedAt
 	case w.last == nil:
 		r.Claim = services.NewClaim()
 	default:
@@ -172,6 +176,9 @@ func (w *copyWriter) send(ctx context.Context, store coord.Store, r *services.Re
 	w.last = r
 	result, err := services.Amend(ctx, store, r, w.standing)
 	w.standing = result.Standing
+	if err == nil && w.claim != nil {
+		w.storedAt = w.standing.Revision()
+	}
 	return err
 }
 

@@ -120,7 +120,7 @@ func (m *Module) Routes() []coord.Route {
 			Parameters: []coord.Parameter{
 				name, receipt,
 				coord.Duration("delay", "Time before the retry; the default doubles with each attempt."),
-				coord.Text("error", "Why the attempt has failed."),
+				coord.Failure("error", "Why the attempt has failed."),
 				coord.Boolean("interrupted",
 					"The job is not at fault: the attempt does not count, and the default delay is 0."),
 			},

@@ -143,7 +143,10 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		}
 		report.Trying = d.isNew
 		isOwner, err := f.send(ctx, sender, report, p.Stopping)
-		if err != nil {
+		if errors.Is(err, services.ErrWithdrawn) {
+			// The process is stopping, or the store has lost its report. Only in the second case will it poll again.
+			deadline = time.Now()
+		} else if err != nil {
 			return Content{}, "", err
 		}
 		// A poller without a process may apply keys by starting again, so its first poll must have the candidate too.
@@ -163,6 +166,9 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if left := time.Until(deadline); isIdle && left > 0 {
 			renew := func() (changed bool, _ error) {
 				isStillOwner, err := f.send(ctx, sender, report, false)
+				if errors.Is(err, services.ErrWithdrawn) {
+					return true, nil
+				}
 				return isStillOwner != isOwner, err
 			}
 			if err := ps.await(ctx, f, revision, min(left, rereadInterval), renew); err != nil {
@@ -207,11 +213,8 @@ func (p Poll) standing(last version, asOf int64) standing {
 func (f Folder) reportOfPoll(p Poll, last version) (machines.Report, error) {
 	r, err := f.newReport(p.Machine)
 	var failure error
-	switch {
-	case p.Error != "":
+	if p.Error != "" {
 		failure = errors.New(p.Error)
-	case p.Broken:
-		return r, coord.Invalid("broken", "requires the parameter error")
 	}
 	if failure == nil || p.Broken {
 		r.Release = last.Release

@@ -97,12 +97,18 @@ func (s *stored) registeredBy(r *Registration) bool {
 
 var errInUse = coord.Errorf(http.StatusConflict, "another process uses the same ID")
 
+// ErrWithdrawn is the result of a renewal of an instance that was deregistered; see Registration.Renews.
+var ErrWithdrawn = errors.New("the instance was deregistered")
+
 // InUse reports whether a heartbeat was rejected because the instance belongs to another process.
 func InUse(err error) bool { return errors.Is(err, errInUse) }
 
 // contest returns an error if r must leave the instance to another process. If r may replace the registration of a
 // process that appears to be alive, it sets c.rival.
 func (c *change) contest(r *Registration) error {
+	if r.Renews != 0 && (c.record == nil || c.keys[recordKey].CreateRevision > r.Renews) {
+		return ErrWithdrawn
+	}
 	if c.record == nil || c.registeredBy(r) {
 		return nil
 	}

@@ -39,6 +39,10 @@ type Registration struct {
 	TTL     time.Duration
 	Failing string // why the instance should get no traffic, or empty
 
+	// Renews, if not 0, is a revision at which the instance existed. If it has been deregistered since, the heartbeat changes
+	// nothing, and returns ErrWithdrawn.
+	Renews int64
+
 	// Also are further keys with their values, which exist while the instance gets traffic.
 	Also map[string]string
 

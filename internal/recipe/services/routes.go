@@ -61,7 +61,8 @@ func (m *Module) Routes() []coord.Route {
 				coord.List("meta", "KEY=VALUE."),
 				coord.Text("note", "Status text."),
 				coord.Text("owner", "Describes the client."),
-				coord.Text("failing", "Why the instance should get no traffic."),
+				coord.Boolean("failed", "The instance should get no traffic."),
+				coord.Failure("failing", "Why the instance should get no traffic. Unless it is empty, it implies failed."),
 			},
 			Serve: m.put, Urgent: true, Needs: writes, Returns: Result{},
 			Statuses: map[int]string{409: foreign},
@@ -105,10 +106,14 @@ func needs(permission string) func(*coord.Request) []grant.Grant {
 }
 
 func (m *Module) put(r *coord.Request) (_ any, err error) {
+	failing, err := r.Failure("failing", "failed")
+	if err != nil {
+		return nil, err
+	}
 	reg := &Registration{
 		Service: r.PathValue("name"), ID: r.PathValue("id"), Addr: r.Params.Get("addr"),
 		Tags: slices.Concat(r.Params["tag"], r.Params["tags"]),
-		Note: r.Params.Get("note"), Owner: r.Params.Get("owner"), Failing: r.Params.Get("failing"),
+		Note: r.Params.Get("note"), Owner: r.Params.Get("owner"), Failing: failing,
 	}
 	weight, err := r.Int("weight", DefaultWeight, 1, math.MaxUint16)
 	if err != nil {

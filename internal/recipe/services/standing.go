@@ -17,6 +17,14 @@ type Standing struct {
 	pairs   []*mvccpb.KeyValue // for each of Holding.Keys; nil if the key does not exist
 }
 
+// Revision returns the revision of the last write of the instance's keys.
+func (s *Standing) Revision() (last int64) {
+	for _, pair := range s.pairs {
+		last = max(last, pair.GetModRevision())
+	}
+	return last
+}
+
 // Amend is Heartbeat for a process that renews the leases in another way, and has the result of its last heartbeat. It usually
 // makes one request instead of three, and none if nothing differs. r must not change Registration.Also. Without last, it
 // is Heartbeat.

@@ -21,9 +21,10 @@ func (m Module) machineRoute() coord.Route {
 			coord.Text("machine", "Name of the machine.").Required(),
 			coord.Text("target", "Distinguishes the programs of one machine."),
 			coord.List("tag", "A tag by which a stage can select the machine."),
-			coord.Text("version", "The version of the previous response. Without error, it confirms that content."),
-			coord.Text("error", "Why the machine could not use that content."),
-			coord.Boolean("broken", "The error occurred after the content was put into use."),
+			coord.Text("version", "The version of the previous response. Without a failure, it confirms that content."),
+			coord.Boolean("failed", "The machine could not use that content."),
+			coord.Failure("error", "Why the machine could not use it. Unless it is empty, it implies failed."),
+			coord.Boolean("broken", "The failure occurred after the content was put into use. It implies failed."),
 			coord.Text("process", "A random text that the program chooses at each start. It reveals processes that share a name."),
 			coord.Boolean("stopping", "The program is stopping in order. Its report is withdrawn, and the request does not wait."),
 			coord.Wait,
@@ -51,17 +52,18 @@ func (m Module) pollAsMachine(r *coord.Request) (any, error) {
 	if machine.Name == "" {
 		return nil, coord.Invalid("machine", "is required; to read a folder without reporting, use GET")
 	}
+	failure, errFailure := r.Failure("error", "failed", "broken")
 	broken, errBroken := r.Bool("broken")
 	stopping, errStopping := r.Bool("stopping")
 	_, wait, errWait := r.LongPoll()
-	if err := cmp.Or(release.CheckFolder(f.Prefix), errBroken, errStopping, errWait); err != nil {
+	if err := cmp.Or(release.CheckFolder(f.Prefix), errFailure, errBroken, errStopping, errWait); err != nil {
 		return nil, err
 	}
 	if !r.Params.Has("wait") {
 		wait = time.Minute
 	}
 	content, version, err := m.machines.Do(r.Context(), f, release.Poll{
-		Machine: machine, Version: r.Params.Get("version"), Error: r.Params.Get("error"), Broken: broken, Wait: wait,
+		Machine: machine, Version: r.Params.Get("version"), Error: failure, Broken: broken, Wait: wait,
 		Process: r.Params.Get("process"), Stopping: stopping,
 	})
 	if err != nil {

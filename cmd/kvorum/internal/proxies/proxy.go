@@ -321,16 +321,19 @@ func (f *gatewayFlags) run(cmd *cobra.Command, _ []string) error {
 // underEtcdName reports whether the command was started as a subcommand of etcd.
 func underEtcdName(cmd *cobra.Command) bool { return cmd.Root().Name() == "etcd" }
 
-// defaultEndpoints returns the endpoints of a command line that names none: etcd's default under etcd's name, and
-// otherwise those of KVORUM_ENDPOINTS. That variable may be meant for the proxy's clients, and name the proxy itself.
+// defaultEndpoints returns the endpoints of a command line that names none: those of KVORUM_ENDPOINTS, except under etcd's name,
+// or else the default of all commands. Either may be meant for the proxy's clients, and name the proxy itself.
 func defaultEndpoints(cmd *cobra.Command, listen string) ([]string, error) {
 	if underEtcdName(cmd) {
 		return []string{cli.DefaultEndpoint}, nil
 	}
 	example := cmd.CommandPath() + " --endpoints 10.0.0.1:2379,10.0.0.2:2379"
 	variable := os.Getenv("KVORUM_ENDPOINTS")
-	if variable == "" {
-		return nil, fmt.Errorf("--endpoints is required unless KVORUM_ENDPOINTS is set, for example: %s", example)
+	switch {
+	case variable == "" && reaches(cli.DefaultEndpoint, listen):
+		return nil, fmt.Errorf("--endpoints is required, because this command listens on the default endpoint, for example: %s", example)
+	case variable == "":
+		return []string{cli.DefaultEndpoint}, nil
 	}
 	endpoints := strings.Split(variable, ",")
 	for _, endpoint := range endpoints {
