@@ -64,6 +64,7 @@ export async function send(path, { method, body, signal = AbortSignal.timeout(TI
     response.status,
     error.grants,
   );
+  failure.field = error.field; // the invalid parameter
   if (isSignedOut(failure))
     setShared({
       session: {

@@ -51,10 +51,7 @@ func TestReleases_CompareAbortAndRollBack(t *testing.T) {
 	put(t, c, "/shop/colour", "edited by hand")
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	for _, name := range []string{"web1", "web2", "web3"} {
-		accept := release.Handler{Apply: func(context.Context, release.Content) error { return nil }}
-		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, accept) })
-	}
+	followShop(t, c)
 
 	p.click("/shop/")
 	p.sees("Add a <b>limit</b>")

@@ -269,9 +269,17 @@ func (p *planner) review(planned *plan.Plan) {
 	}
 }
 
+// checkSize fails if one of the changes alone exceeds the size of a transaction.
+func checkSize(changes []plan.Change, bytesMax int) error {
+	if largest := plan.Largest(changes); proto.Size(plan.Txn([]plan.Change{largest})) > bytesMax {
+		return invalid("%v", plan.TooLarge(largest))
+	}
+	return nil
+}
+
 func (p *planner) addChanges(changes []plan.Change) error {
-	if largest := plan.Largest(changes); proto.Size(plan.Txn([]plan.Change{largest})) > p.bytesMax {
-		return plan.TooLarge(largest)
+	if err := checkSize(changes, p.bytesMax); err != nil {
+		return err
 	}
 	size := 0
 	for i := range changes {
@@ -286,25 +294,25 @@ func (p *planner) addChanges(changes []plan.Change) error {
 	if err := p.addSteps(p.limits.Steps(changes)); err != nil || len(p.response.Steps) < 2 {
 		return err
 	}
-	return p.checkQuotas(changes)
+	return p.checkQuotas(p.view, changes, false) // a quota would leave the changes half done
 }
 
-// checkQuotas fails if the changes exceed a quota that the user may see, which would leave them half done.
-func (p *planner) checkQuotas(changes []plan.Change) error {
-	access, err := p.gate.Auth.Access(p.ctx, p.view)
+// checkQuotas fails if the changes exceed a quota that the user may see.
+func (r *request) checkQuotas(view *state.View, changes []plan.Change, withOverhead bool) error {
+	access, err := r.gate.Auth.Access(r.ctx, view)
 	if err != nil {
 		return err
 	}
 	var quotas []plan.Quota
-	for _, q := range p.view.Quotas() {
+	for _, q := range view.Quotas() {
 		if span, _ := (state.Span{End: []byte{0}}).Below(q.Prefix); access.Read(span.Key, span.End) == nil {
-			u := p.view.QuotaUsage(q.Prefix)
+			u := view.QuotaUsage(q.Prefix)
 			quotas = append(quotas,
 				plan.Quota{Prefix: q.Prefix, Keys: u.Keys, KeysMax: q.Keys, Bytes: u.Bytes, BytesMax: q.Bytes})
 		}
 	}
 	var exceeded *plan.QuotaError
-	if errors.As(plan.CheckQuotas(quotas, changes, false), &exceeded) {
+	if errors.As(plan.CheckQuotas(quotas, changes, withOverhead), &exceeded) {
 		return invalid("%v; an administrator can raise it: kvorum %s", exceeded, exceeded.Remedy)
 	}
 	return nil

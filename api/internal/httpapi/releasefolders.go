@@ -90,6 +90,10 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 	if key == "" {
 		return nil, coord.Invalid("key", "is required")
 	}
+	withMachines, err := r.Bool("machines")
+	if err != nil {
+		return nil, err
+	}
 	return state.Newest(s.api.backend.View(), func(v *state.View) (*release.Owner, error) {
 		access, err := s.api.gate.Auth.Access(r.ctx, v)
 		if err == nil {
@@ -103,9 +107,18 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 			err = cmp.Or(err, failure)
 			return found
 		})
+		followed := false
+		if withMachines {
+			reports, err := unrestricted(v).reports()
+			if err != nil {
+				return nil, err
+			}
+			folder, followed = release.StagingFolder(key, folder, *reports)
+		}
 		mayChange := func(prefix string) bool {
 			return access.ReadWrite([]byte(prefix), []byte(coord.PrefixEnd(prefix))) == nil
 		}
-		return &release.Owner{Folder: folder, Permitted: folder != "" && mayChange(folder) && mayChange(release.Root+folder)}, err
+		permitted := folder != "" && mayChange(folder) && mayChange(release.Root+folder)
+		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed}, err
 	})
 }

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math"
 	"net/http"
 	"sync/atomic"
@@ -47,7 +46,10 @@ func (a *API) releaseRoutes() []route {
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/releases/owner", Name: "getReleaseOwner", Summary: "Find the folder whose releases contain a key",
-				Parameters: []coord.Parameter{coord.Text("key", "A key that the caller may write.").Required()},
+				Parameters: []coord.Parameter{
+					coord.Text("key", "A key that the caller may write.").Required(),
+					coord.Boolean("machines", "If no machine follows that folder, return one that machines follow, even without releases."),
+				},
 				Permission: "write KEY",
 			},
 			handler: handle(s.owner), right: anyUser, subject: aboutKey,
@@ -58,6 +60,8 @@ func (a *API) releaseRoutes() []route {
 				Parameters: []coord.Parameter{
 					folder, coord.Text("stages", "Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded."),
 					coord.Text("tolerate", "How many selected machines may leave or fall silent after the first stage, such as 2 or 5%."),
+					coord.Boolean("validate", "Reject a .json, .yaml or .toml value that does not parse."),
+					coord.Integer("repeat", "Ignore the body, and repeat this interrupted release, by default with its stages."),
 				},
 				Needs: func(r *coord.Request) []grant.Grant {
 					all := needs(grant.ReadWrite)(r)
@@ -216,46 +220,6 @@ func (s releases) rollBack(r *request, f release.Folder) (none release.Result, e
 	}
 	f.Store = r.Store // The plan has shown that the folder fits, and the limit must not interrupt the write.
 	return f.Publish(r.Context(), p)
-}
-
-func (s releases) edit(r *request, f release.Folder) (none release.Result, err error) {
-	var e release.Edit
-	user, errUser := s.user(r)
-	stages, tolerance, errStages := stagesOf(r)
-	if err := cmp.Or(r.Decode(&e), errUser, errStages, release.CheckFolder(f.Prefix)); err != nil {
-		return none, err
-	}
-	p, err := f.PlanEdit(r.Context(), e)
-	if err != nil {
-		return none, err
-	}
-	limited := f
-	p.Author, p.Reader, f.Store = user, &limited, r.Store // the limit must not interrupt the write
-	if len(stages) == 0 {
-		return f.Publish(r.Context(), p)
-	}
-	p.Stages, p.Tolerance = stages, tolerance
-	p.Limit, p.Authorize = release.DefaultApplyTimeout, s.api.authorizer(r.TLS, user, p.Changes)
-	result, err := s.api.rollouts.start(r.Context(), f, p)
-	if errors.As(err, new(*release.RetryError)) {
-		err = coord.Errorf(http.StatusConflict, "%v; to risk another one, begin the stages with machine=NAME", err)
-	}
-	return result, err
-}
-
-// stagesOf parses the parameters stages and tolerate.
-func stagesOf(r *request) (stages []release.Stage, tolerance release.Tolerance, err error) {
-	if r.Params.Has("stages") {
-		stages, err = release.ParseStages(r.Params.Get("stages"), release.DefaultObserve)
-	}
-	switch {
-	case err != nil || !r.Params.Has("tolerate"):
-	case len(stages) == 0:
-		err = coord.Invalid("tolerate", "requires the parameter stages")
-	default:
-		tolerance, err = release.ParseTolerance(r.Params.Get("tolerate"))
-	}
-	return stages, tolerance, err
 }
 
 func (s releases) approve(r *request, f release.Folder) (release.Approved, error) {

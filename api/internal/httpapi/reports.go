@@ -22,6 +22,11 @@ const (
 	reportPageKeys = 16       // small, because any client with a grant can store large values among the reports
 )
 
+// unrestricted returns a reader of all keys.
+func unrestricted(v *state.View) *reader {
+	return &reader{view: v, spans: []state.Span{{End: []byte{0}}}}
+}
+
 // reports returns the reports of sync that the user may read, up to reportBytesMax.
 func (r *reader) reports() (*[]machines.Report, error) { return r.decodeReports(machines.Decode) }
 
@@ -80,7 +85,7 @@ func (f *failedMachines) value() float64 {
 	defer f.mu.Unlock()
 	if time.Since(f.counted) > failedMachinesAge {
 		reports, err := state.Newest(f.view(), func(v *state.View) (*[]machines.Report, error) {
-			return (&reader{view: v, spans: []state.Span{{End: []byte{0}}}}).decodeReports(machines.DecodeFailed)
+			return unrestricted(v).decodeReports(machines.DecodeFailed)
 		})
 		if err == nil {
 			f.count = countMachines(*reports, func(machines.Report) bool { return true })

@@ -12,6 +12,7 @@ import { Progress, useTask } from '../task.jsx';
 import { isBinary } from '../value.js';
 import { OutsideRelease, useOwner } from './released.jsx';
 import { Review, skippedByUndo } from './review.jsx';
+import { SaveOptions, useSaving } from './saving.jsx';
 
 let unsaved = ''; // the value of a key that was not created: it is there again the next time
 
@@ -26,7 +27,13 @@ export function NewKey({ folder, close }) {
   const [warned, setWarned] = useState(null); // {key, value, problem} of the last syntax error
   const syntax = warned?.key === key && warned.value === value && warned.problem;
   const allowed = mayWrite(key);
-  const owner = useOwner(key);
+  const saving = useSaving(key, value);
+  const disabled = busy || there || isFolder(key) || !allowed || !saving.ready;
+  const leave = () => {
+    unsaved = '';
+    close();
+    go('keys', key);
+  };
   const choose = async e => {
     const [file] = e.target.files;
     if (file) setValue((unsaved = fromBytes(new Uint8Array(await file.arrayBuffer()))));
@@ -35,6 +42,11 @@ export function NewKey({ folder, close }) {
     e.preventDefault();
     setBusy(true);
     setError('');
+    if (saving.folder) {
+      await saving.release(0, leave);
+      setBusy(false);
+      return;
+    }
     const problem = !syntax && (await syntaxProblem(key, value));
     if (problem) {
       setWarned({ key, value, problem });
@@ -44,9 +56,7 @@ export function NewKey({ folder, close }) {
     try {
       const result = await write(key, value, 0);
       if (result.done) {
-        unsaved = '';
-        close();
-        go('keys', key);
+        leave();
         notify(`Created ${key}`, {
           undo: async () =>
             notify(
@@ -86,7 +96,7 @@ export function NewKey({ folder, close }) {
           ) : (
             <textarea
               class="mono"
-              rows="7"
+              rows={saving.folder ? 4 : 7}
               value={value}
               onInput={e => setValue((unsaved = e.target.value))}
               spellcheck={false}
@@ -97,8 +107,10 @@ export function NewKey({ folder, close }) {
           Or a file
           <input type="file" onChange={choose} />
         </label>
-        <Command command={kvorum(`put ${quote(key || 'KEY')} ${quote(byteLength(value) < 200 ? value : '…')}`)} />
-        <OutsideRelease owner={owner} />
+        {!saving.folder && (
+          <Command command={kvorum(`put ${quote(key || 'KEY')} ${quote(byteLength(value) < 200 ? value : '…')}`)} />
+        )}
+        <SaveOptions saving={saving} />
         {syntax && (
           <p class="warn-text" role="alert">
             Syntax error: <Text text={syntax} />.
@@ -123,8 +135,8 @@ export function NewKey({ folder, close }) {
           <button type="button" onClick={close}>
             Cancel
           </button>
-          <button class="first" disabled={busy || there || isFolder(key) || !allowed}>
-            {syntax ? 'Create anyway' : 'Create'}
+          <button class="first" disabled={disabled}>
+            {saving.folder ? 'Save' : syntax ? 'Create anyway' : 'Create'}
           </button>
         </div>
       </form>
@@ -208,7 +220,7 @@ export function Delete({ path, keys, close }) {
         <button
           type="button"
           class="danger first"
-          disabled={task.busy || !total || (many && typed.replace(/\D/g, '') !== String(total))}
+          disabled={task.busy || owner === undefined || !total || (many && typed.replace(/\D/g, '') !== String(total))}
           onClick={run}
         >
           Delete

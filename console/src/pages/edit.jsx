@@ -10,7 +10,8 @@ import { Fragment, h, useEffect, useState } from '../preact.js';
 import { go, link } from '../route.js';
 import { explain } from '../server.js';
 import { editable } from '../value.js';
-import { OutsideRelease, releaseEdit, ReleaseMessage, useOwner, useStaging } from './released.jsx';
+import { KeyRollouts } from './released.jsx';
+import { SaveOptions, useSaving } from './saving.jsx';
 
 // What was typed, by key: it stays while other pages are open.
 const drafts = new Map();
@@ -32,14 +33,10 @@ export function Edit({ name, entry, reload }) {
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
   const [syntax, setSyntax] = useState(null); // the first syntax error in the reviewed value
-  const [message, setMessage] = useState('');
-  const [bypass, setBypass] = useState(false); // a release was rejected, and the user saves without one
-  const folder = useOwner(name);
-  const owner = base?.lease ? null : folder; // releases contain no keys with a lease
-  const releases = owner?.permitted && !bypass;
-  const [staging, setStaging] = useStaging(releases ? owner.folder : undefined);
-  const ready = owner !== undefined && (!releases || (message.trim() !== '' && !!staging));
   const value = editor?.store(text);
+  const saving = useSaving(base?.lease ? '' : name, value); // releases contain no keys with a lease
+  const { ready } = saving;
+  const releases = !!saving.folder;
   const untouched = text === editor?.text;
   const same = value === (base?.value ?? null);
   const json = base && isJson(base.value);
@@ -55,24 +52,7 @@ export function Edit({ name, entry, reload }) {
   const stale = (entry?.revision ?? 0) !== (base?.revision ?? 0) && !isOwnChange(name, entry);
 
   const release = async () => {
-    try {
-      const added = await releaseEdit({
-        folder: owner.folder,
-        key: name,
-        value,
-        revision: base?.revision ?? 0,
-        message,
-        staging,
-      });
-      if (added.status === 'running') {
-        drafts.delete(name);
-        return go('releases', owner.folder);
-      }
-      notify(`Saved as release ${added.number}`);
-      leave();
-    } catch (failure) {
-      setError(failure.uncertain ? `${failure.message} The release may have been recorded.` : explain(failure));
-    }
+    await saving.release(base?.revision ?? 0, leave);
     await reload();
     setBusy(false);
   };
@@ -189,31 +169,16 @@ export function Edit({ name, entry, reload }) {
           </>
         )}
       </header>
+      <KeyRollouts name={name} />
       {error && (
         <p class="error banner" role="alert">
-          {error}{' '}
-          {releases && !stale && (
-            <button
-              type="button"
-              onClick={() => {
-                setBypass(true);
-                setError('');
-              }}
-            >
-              Continue without a release
-            </button>
-          )}
+          {error}
         </p>
       )}
-      {step === 'review' &&
-        (releases ? (
-          <ReleaseMessage {...{ owner, message, setMessage, staging, setStaging }} />
-        ) : (
-          <OutsideRelease owner={owner} style="banner warn" />
-        ))}
-      {step === 'review' && syntax && (
+      {step === 'review' && <SaveOptions saving={{ ...saving, mayBypass: saving.mayBypass && !stale }} focus />}
+      {step === 'review' && syntax && !saving.failure && (
         <p class="banner warn" role="alert">
-          Syntax error: <Text text={syntax} />. You can still save the value.
+          Syntax error: <Text text={syntax} />. {(!releases || saving.allowsInvalid) && 'You can still save the value.'}
         </p>
       )}
       {stale && !error && (
@@ -249,7 +214,7 @@ export function Edit({ name, entry, reload }) {
         <span>
           {broken ? (
             <>
-              <b class="warn-text">No longer valid JSON.</b> You can still save it.
+              <b class="warn-text">No longer valid JSON.</b> {!releases && 'You can still save it.'}
             </>
           ) : json ? (
             `Valid JSON${editor.line ? ', stored on one line as before' : ''}.`

@@ -24,6 +24,7 @@ import { editable, formOf, isBinary, summary } from '../value.js';
 import { Delete } from './change.jsx';
 import { Edit } from './edit.jsx';
 import { Transfer, Upload } from './folder.jsx';
+import { KeyRollouts } from './released.jsx';
 
 const LARGE = 1 << 20;
 const VERSIONS = 7;
@@ -75,6 +76,7 @@ export function Key({ name, revision, editing }) {
   if (!current)
     return (
       <section class="pane">
+        {!revision && <KeyRollouts name={name} />}
         <Missing name={name} versions={versions} revision={revision} />
       </section>
     );
@@ -213,6 +215,7 @@ function Present({ name, entry, value, versions, revision, load }) {
           </Items>
         </Menu>
       </header>
+      {!revision && <KeyRollouts name={name} />}
       <div class="beside">
         <div class="body" tabindex="0" role="region" aria-label="Value" data-copy>
           {value !== null ? (

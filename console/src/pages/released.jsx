@@ -1,57 +1,60 @@
 // What the pages of keys and the overview show about folders with releases.
 
-import { toBase64 } from '../bytes.js';
+import { fromBase64 } from '../bytes.js';
 import { useCurrent } from '../current.js';
 import { count } from '../format.js';
 import { Level, Text } from '../parts.jsx';
-import { h, useState } from '../preact.js';
+import { Fragment, h, useEffect } from '../preact.js';
 import { link } from '../route.js';
 import { api, useResult } from '../server.js';
 
-/** @typedef {{ folder: string, permitted: boolean }} Owner */
-/** @typedef {{ stages: string, tolerate: string }} Staging */
+/** @typedef {{ folder: string, permitted: boolean, error?: Error }} Owner */
 /** @typedef {{ folder: string, abandoned: boolean, current: number, rollout?: number, failed: number }} Listed */
 
+const RETRY_MS = 2000;
+
 /**
- * The folder whose releases contain a key: undefined while it is loading, and null if there is none.
+ * Loads something about a subject, and tries again after an error. Unlike useResult, it never returns the result for
+ * an earlier subject. Without a subject, the value is null.
+ * @param {string} subject
+ * @param {() => Promise<any>} load
+ * @returns {{ value?: any, error?: Error, reload: () => Promise<void> }}
+ */
+export function useLookup(subject, load) {
+  const { value: last, reload } = useResult(async () => {
+    try {
+      return { subject, value: subject && (await load()) };
+    } catch (error) {
+      return { subject, error };
+    }
+  }, [subject]);
+  useEffect(() => {
+    const timer = last?.error && setTimeout(reload, RETRY_MS);
+    return () => clearTimeout(timer);
+  }, [last]);
+  if (!subject) return { value: null, reload };
+  return last?.subject === subject ? { ...last, reload } : { reload };
+}
+
+/**
+ * Who is affected by a change of a key: undefined while that is loading, and null if the key has neither releases nor
+ * machines. The folder is empty if it cannot have releases, or is unknown because of an error.
  * @param {string} key
  * @returns {Owner | null | undefined}
  */
 export function useOwner(key) {
-  const { value, error } = useResult(async () => (key ? api('releases/owner', { key }) : {}), [key]);
-  if (error) return null; // the write will report the cause
-  return value && (value.folder ? value : null);
-}
-
-/**
- * The stages for the next release of a folder, which begin as those of its last rollout. They are undefined while that
- * is loading, so that a quick Save cannot skip them.
- * @param {string | undefined} folder
- * @returns {[Staging | undefined, (staging: Staging) => void]}
- */
-export function useStaging(folder) {
-  const [typed, setTyped] = useState(/** @type {Staging | undefined} */ (undefined));
-  const { value, error } = useResult(async () => (folder ? api('releases', { prefix: folder }) : null), [folder]);
-  if (typed || (!value && !error)) return [typed, setTyped];
-  const last = value?.releases.find(r => r.stages);
-  return [{ stages: last?.stages ?? '', tolerate: last?.tolerate ?? '' }, setTyped];
-}
-
-/**
- * Changes a key with a release, provided that it still has the revision that was read. With stages, the release is
- * still running when this returns.
- * @param {{ folder: string, key: string, value: string, revision: number, message: string, staging: Staging }} edit
- * @returns {Promise<{ number: number, status: string }>}
- */
-export async function releaseEdit({ folder, key, value, revision, message, staging }) {
-  const body = { key: toBase64(key), value: toBase64(value), revision, message };
-  const stages = staging.stages.trim();
-  const query = stages ? { stages, tolerate: staging.tolerate.trim() || '0' } : {};
-  return (await api('releases/edit', { prefix: folder, ...query }, { body })).release;
+  const { value, error } = useLookup(key, () =>
+    api('releases/owner', { key, machines: true }).catch(failure => {
+      if (failure.denied) return null; // so is the write
+      throw failure;
+    }),
+  );
+  if (error) return { folder: '', permitted: false, error };
+  return value && (value.folder || value.followed ? value : null);
 }
 
 /** @param {{ folder: string }} props */
-const FolderLink = ({ folder }) => (
+export const FolderLink = ({ folder }) => (
   <a class="mono" href={link('releases', folder)}>
     <Text text={folder} />
   </a>
@@ -61,66 +64,45 @@ const FolderLink = ({ folder }) => (
 export const OutsideRelease = ({ owner, style = 'warn-text' }) =>
   owner ? (
     <p class={style} role="status">
-      The folder <FolderLink folder={owner.folder} /> has releases. This change reaches all machines at once, and is not
-      recorded as a release.
+      {owner.error && 'It is not known whether machines follow these keys. '}
+      This change reaches all machines at once, and is not recorded as a release
+      {owner.folder && (
+        <>
+          {' '}
+          of <FolderLink folder={owner.folder} />
+        </>
+      )}
+      .
     </p>
   ) : null;
 
 /**
- * @param {object} props
- * @param {Owner} props.owner
- * @param {string} props.message
- * @param {(message: string) => void} props.setMessage
- * @param {Staging} [props.staging]
- * @param {(staging: Staging) => void} props.setStaging
+ * The running rollouts of the folders that contain a key.
+ * @param {{ name: string }} props
  */
-export const ReleaseMessage = ({ owner, message, setMessage, staging, setStaging }) => (
-  <div class="release-message">
-    <label>
-      <span>Message</span>
-      <input
-        value={message}
-        onInput={e => setMessage(e.target.value)}
-        placeholder="Why do you change this?"
-        maxlength={1000}
-        autocomplete="off"
-        ref={focusIfEmpty}
-      />
-    </label>
-    <label>
-      <span>Stages</span>
-      <input
-        value={staging?.stages ?? ''}
-        disabled={!staging}
-        onInput={e => staging && setStaging({ ...staging, stages: e.target.value })}
-        placeholder="None. To try it on one machine first: 1:manual,100%"
-        spellcheck={false}
-        autocomplete="off"
-      />
-    </label>
-    {staging?.stages.trim() && (
-      <label>
-        <span>Tolerate</span>
-        <input
-          value={staging.tolerate}
-          onInput={e => setStaging({ ...staging, tolerate: e.target.value })}
-          placeholder="How many machines may leave meanwhile, such as 2 or 5%"
-          autocomplete="off"
-        />
-      </label>
-    )}
-    <small>
-      Save records a release of <FolderLink folder={owner.folder} />,{' '}
-      {staging?.stages.trim()
-        ? 'and rolls it out in these stages. All other machines follow after the last one.'
-        : 'which reaches all machines at once.'}
-    </small>
-  </div>
-);
+export function KeyRollouts({ name }) {
+  /** @type {Listed[]} */
+  const folders = useFolders(name.slice(0, name.indexOf('/', 1) + 1) || name).value?.folders ?? [];
+  const running = folders.filter(f => f.rollout && name.startsWith(f.folder));
+  return (
+    <>
+      {running.map(listed => (
+        <KeyRollout key={`${listed.folder}${listed.rollout}`} name={name} listed={listed} />
+      ))}
+    </>
+  );
+}
 
-/** @param {HTMLInputElement | null} input */
-function focusIfEmpty(input) {
-  if (input && !input.value) input.focus();
+/** @param {{ key?: string, name: string, listed: Listed }} props */
+function KeyRollout({ name, listed: { folder, current, rollout } }) {
+  const { value } = useResult(() => api('releases/diff', { prefix: folder, from: current, to: rollout }), []);
+  const isChanged = value?.changes.some(c => folder + fromBase64(c.name) === name);
+  return (
+    <p class="banner warn" role="status">
+      Release {rollout} of <FolderLink folder={folder} /> is being rolled out.
+      {isChanged && ' It changes this key, so the selected machines differ from this page.'}
+    </p>
+  );
 }
 
 /** @param {{ listed: Listed }} props */

@@ -1,16 +1,15 @@
 // The releases of a folder: their list, their differences, and the rollback.
 
 import { Ask } from '../ask.jsx';
-import { fromBase64 } from '../bytes.js';
 import { useCurrent } from '../current.js';
-import { count, kvorum, number, quote } from '../format.js';
-import { Ago, Command, Dialog, Failure, Level, Loading, Text } from '../parts.jsx';
+import { count, kvorum, quote } from '../format.js';
+import { Ago, Command, Dialog, Failure, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, mayWrite, useResult } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
+import { Differences } from './comparison.jsx';
 import { FolderTable, useFolders } from './released.jsx';
-import { Row as ChangeRow } from './review.jsx';
 import { Rollout } from './rollout.jsx';
 
 /**
@@ -23,9 +22,9 @@ import { Rollout } from './rollout.jsx';
  * @property {string} message
  * @property {number} previous
  * @property {number} changes
+ * @property {string} [stages]
  * @property {{ stage: number, user: string }[]} [approvals]
  */
-/** @typedef {{ keys: number, changes: { name: string, from?: string, to?: string }[] }} Comparison */
 
 const levels = { released: 'good', drift: 'soon', running: 'soon', failed: 'bad', aborted: 'warn', interrupted: 'bad' };
 
@@ -109,10 +108,25 @@ function OfFolder({ folder }) {
       {['failed', 'interrupted'].includes(releases[0].status) && (
         <p class="notice warn" role="status">
           Release {releases[0].number} was rolled back, and has not changed the folder:{' '}
-          <Text text={releases[0].reason ?? ''} />
+          {releases[0].status === 'failed' ? (
+            <Text text={releases[0].reason ?? ''} />
+          ) : (
+            <>
+              the command or member that ran its rollout has stopped, or has lost its access.{' '}
+              <button
+                type="button"
+                disabled={!editable}
+                onClick={() => setDialog(<Repeat {...{ folder, close }} release={releases[0]} />)}
+              >
+                Repeat …
+              </button>
+            </>
+          )}
         </p>
       )}
-      {running && <Rollout {...{ folder, editable, reload }} release={running.number} progress={value.rollout} />}
+      {running && (
+        <Rollout {...{ folder, current, editable, reload }} release={running.number} progress={value.rollout} />
+      )}
       <header class="title second">
         <h2>History</h2>
       </header>
@@ -207,26 +221,6 @@ function Drift({ folder, current, show }) {
   );
 }
 
-/** @param {{ value?: Comparison, error: unknown }} props */
-function Differences({ value, error }) {
-  if (!value) return error ? <Failure error={error} /> : <Loading />;
-  if (!value.keys) return <p>There are no differences.</p>;
-  /** @param {string | undefined} base64 */
-  const decode = base64 => (base64 === undefined ? null : fromBase64(base64));
-  return (
-    <ul class="review" tabindex={0} aria-label="Changes">
-      {value.changes.map(c => (
-        <ChangeRow
-          key={c.name}
-          change={{ key: decode(c.name), before: decode(c.from), value: decode(c.to) }}
-          single={value.keys === 1}
-        />
-      ))}
-      {value.keys > value.changes.length && <li>and {number(value.keys - value.changes.length)} more</li>}
-    </ul>
-  );
-}
-
 /** @param {{ title: string, folder: string, from: number, to?: number, close: () => void }} props */
 function Compare({ title, folder, from, to, close }) {
   const { value, error } = useResult(() => api('releases/diff', { prefix: folder, from, to }), []);
@@ -254,6 +248,36 @@ function Restore({ folder, to, current, close }) {
       <p>All machines receive these changes at once. The present content remains available as a release.</p>
       <Differences value={value} error={error} />
       <Command command={kvorum(`release rollback ${quote(folder)} ${to}`)} />
+    </Ask>
+  );
+}
+
+/** @param {{ folder: string, release: Release, close: () => void }} props */
+function Repeat({ folder, release, close }) {
+  const { value, error } = useResult(
+    () => api('releases/diff', { prefix: folder, from: release.previous, to: release.number }),
+    [],
+  );
+  const write = async () => {
+    const started = await api('releases/edit', { prefix: folder, repeat: release.number }, { method: 'POST' });
+    return `Release ${started.release.number} repeats release ${release.number}.`;
+  };
+  return (
+    <Ask
+      title={`Repeat release ${release.number}?`}
+      action="Repeat rollout"
+      disabled={!value}
+      write={write}
+      close={close}
+      wide
+    >
+      <p>
+        These changes become a new release, which passes all stages again:{' '}
+        <code>
+          <Text text={release.stages ?? ''} />
+        </code>
+      </p>
+      <Differences value={value} error={error} />
     </Ask>
   );
 }

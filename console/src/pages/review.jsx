@@ -28,7 +28,11 @@ export function Review({ title, request, first, action, said, note = '', command
   const [confirmed, setConfirmed] = useState(null); // the plan whose conflicts the user has accepted
   const task = useTask();
   const changes = plan?.changes ?? [];
-  const owner = useOwner(changes[0]?.key ?? '');
+  const owners = [
+    useOwner(changes[0]?.key ?? ''),
+    useOwner(changes.length > 1 ? (request.to ?? request.prefix) : ''),
+    useOwner(request.operation === 'move' ? request.prefix : ''),
+  ];
   const hint = changes.length > 1 ? 'Select one to see its difference. ' : '';
   const reason = failure => (failure.name === 'AbortError' ? 'Stopped.' : explain(failure));
   const run = async () => {
@@ -66,7 +70,7 @@ export function Review({ title, request, first, action, said, note = '', command
           Warning: <Text text={warning} />.
         </p>
       ))}
-      <OutsideRelease owner={owner} />
+      <OutsideRelease owner={owners.find(Boolean)} />
       <ul class="review" tabindex="0" aria-label="Changes">
         {changes.map(c => (
           <Row key={c.key} change={c} single={changes.length === 1} />
@@ -97,7 +101,13 @@ export function Review({ title, request, first, action, said, note = '', command
         <button
           type="button"
           class="first"
-          disabled={!!error || !plan?.steps.length || task.busy || (plan.conflicts > 0 && confirmed !== plan)}
+          disabled={
+            !!error ||
+            owners.includes(undefined) ||
+            !plan?.steps.length ||
+            task.busy ||
+            (plan.conflicts > 0 && confirmed !== plan)
+          }
           onClick={run}
         >
           {action}

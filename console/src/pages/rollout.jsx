@@ -5,6 +5,8 @@ import { count, inWords, kvorum, number, quote, since } from '../format.js';
 import { Command, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { api } from '../server.js';
+import { Differences } from './comparison.jsx';
+import { useLookup } from './released.jsx';
 
 /**
  * @typedef {object} Machine
@@ -32,12 +34,16 @@ const ROWS_MAX = 100;
 
 /**
  * progress is missing if the user may not read the reports of the machines.
- * @param {{ folder: string, release: number, progress?: Progress, editable: boolean, reload: () => void }} props
+ * @param {{ folder: string, current: number, release: number, progress?: Progress, editable: boolean,
+ *   reload: () => void }} props
  */
-export function Rollout({ folder, release, progress, editable, reload }) {
+export function Rollout({ folder, current, release, progress, editable, reload }) {
   const [asking, setAsking] = useState(false);
   // The dialog keeps the stage for which it was opened, even if someone else approves that meanwhile.
   const [approving, setApproving] = useState(/** @type {{ release: number, stage: number } | null} */ (null));
+  const diff = useLookup(String(approving?.release ?? ''), () =>
+    api('releases/diff', { prefix: folder, from: current, to: approving.release }),
+  );
   const approve = async () => {
     await api('releases/approve', { prefix: folder, ...approving }, { method: 'POST' });
     reload();
@@ -75,6 +81,8 @@ export function Rollout({ folder, release, progress, editable, reload }) {
           title={`Approve stage ${approving.stage} of release ${approving.release}?`}
           action="Approve stage"
           write={approve}
+          disabled={!diff.value && !diff.error}
+          wide
           close={() => setApproving(null)}
         >
           <p>
@@ -83,6 +91,7 @@ export function Rollout({ folder, release, progress, editable, reload }) {
               : 'All machines receive the release'}{' '}
             once the selected machines have confirmed that they are still healthy.
           </p>
+          <Differences value={diff.value} error={diff.error} />
           <Command command={kvorum(`release approve ${quote(folder)} ${approving.release}`)} />
         </Ask>
       )}

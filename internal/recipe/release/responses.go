@@ -18,8 +18,9 @@ type Listed struct {
 
 // Owner is the response that says whose releases contain a key.
 type Owner struct {
-	Folder    string `json:"folder" doc:"The innermost folder with releases; empty if there is none."`
+	Folder    string `json:"folder" doc:"The innermost folder with releases, or the one that the parameter machines selects; empty if there is none."`
 	Permitted bool   `json:"permitted" doc:"The caller may publish its releases."`
+	Followed  bool   `json:"followed,omitempty" doc:"With the parameter machines: a machine reports on the key, or on keys below it."`
 }
 
 // Edit is the request to change one key with a release.

@@ -2,12 +2,14 @@ package release
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
@@ -38,6 +40,29 @@ func OwnerOf(key string, exists func(prefix string) bool) (owner string) {
 		}
 	}
 	return owner
+}
+
+// StagingFolder returns the folder whose rollout can try a change of a key on its machines. That is owner, the result of OwnerOf,
+// unless only machines of a folder within it take part in rollouts. followed reports whether any machine would receive the change.
+func StagingFolder(key, owner string, reports []machines.Report) (folder string, followed bool) {
+	isReached := func(prefix string) bool {
+		return strings.HasPrefix(key, prefix) || (strings.HasSuffix(key, "/") && strings.HasPrefix(prefix, key))
+	}
+	folder = owner
+	for _, r := range reports {
+		if !slices.ContainsFunc(r.Prefixes, isReached) {
+			continue
+		}
+		followed = true
+		switch its := r.Folder(); {
+		case !r.Staged || !strings.HasPrefix(key, its) || CheckFolder(its) != nil:
+		case its == owner:
+			return owner, true
+		case len(its) > len(folder):
+			folder = its
+		}
+	}
+	return folder, followed
 }
 
 // PlanEdit returns the proposal that changes one key of the folder.
