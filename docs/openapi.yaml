@@ -266,9 +266,10 @@ paths:
         - {name: machine, in: query, required: true, schema: {type: string}, description: Name of the machine.}
         - {name: target, in: query, schema: {type: string}, description: Distinguishes the programs of one machine.}
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: A tag by which a stage can select the machine.}
-        - {name: version, in: query, schema: {type: string}, description: 'The version of the previous response. Without error, it confirms that content.'}
-        - {name: error, in: query, schema: {type: string}, description: Why the machine could not use that content.}
-        - {name: broken, in: query, schema: {type: boolean}, description: The error occurred after the content was put into use.}
+        - {name: version, in: query, schema: {type: string}, description: 'The version of the previous response. Without a failure, it confirms that content.'}
+        - {name: failed, in: query, schema: {type: boolean}, description: The machine could not use that content.}
+        - {name: error, in: query, schema: {type: string}, description: 'Why the machine could not use it. Unless it is empty, it implies failed.'}
+        - {name: broken, in: query, schema: {type: boolean}, description: The failure occurred after the content was put into use. It implies failed.}
         - {name: process, in: query, schema: {type: string}, description: A random text that the program chooses at each start. It reveals processes that share a name.}
         - {name: stopping, in: query, schema: {type: boolean}, description: 'The program is stopping in order. Its report is withdrawn, and the request does not wait.'}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
@@ -1040,6 +1041,8 @@ paths:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: stages, in: query, schema: {type: string}, description: 'Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded.'}
         - {name: tolerate, in: query, schema: {type: string}, description: 'How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.'}
+        - {name: validate, in: query, schema: {type: boolean}, description: 'Reject a .json, .yaml or .toml value that does not parse.'}
+        - {name: repeat, in: query, schema: {type: integer, format: int64}, description: 'Ignore the body, and repeat this interrupted release, by default with its stages.'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseEdit'}}}
       responses:
@@ -1078,6 +1081,7 @@ paths:
       x-consistency: local
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: A key that the caller may write.}
+        - {name: machines, in: query, schema: {type: boolean}, description: 'If no machine follows that folder, return one that machines follow, even without releases.'}
       responses:
         "200":
           description: Success.
@@ -1307,7 +1311,8 @@ paths:
         - {name: meta, in: query, schema: {type: array, items: {type: string}}, description: KEY=VALUE.}
         - {name: note, in: query, schema: {type: string}, description: Status text.}
         - {name: owner, in: query, schema: {type: string}, description: Describes the client.}
-        - {name: failing, in: query, schema: {type: string}, description: Why the instance should get no traffic.}
+        - {name: failed, in: query, schema: {type: boolean}, description: The instance should get no traffic.}
+        - {name: failing, in: query, schema: {type: string}, description: 'Why the instance should get no traffic. Unless it is empty, it implies failed.'}
       responses:
         "200":
           description: Success.
@@ -2202,7 +2207,8 @@ components:
       type: object
       required: [folder, permitted]
       properties:
-        folder: {type: string, description: The innermost folder with releases; empty if there is none.}
+        folder: {type: string, description: 'The innermost folder with releases, or the one that the parameter machines selects; empty if there is none.'}
+        followed: {type: boolean, description: 'With the parameter machines: a machine reports on the key, or on keys below it.'}
         permitted: {type: boolean, description: The caller may publish its releases.}
     ReleaseProgress:
       type: object
