@@ -157,7 +157,8 @@ func apply(
 	var target plan.Target
 	var merged release.Merged
 	err = stored.withNewest(ctx, func(now plan.Target) (err error) {
-		if target = now; doc.History != "" {
+		target = now
+		if doc.History != "" {
 			target.Lineage = cli.LineageOf(ctx, c)
 		}
 		if flags.trim { // each attempt would remove another newline
