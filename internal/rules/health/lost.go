@@ -42,7 +42,14 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 	}
 	if m.Name == "" && m.LastAnswer.IsZero() && t.ID == "member-down" {
 		t.ID, t.Title = "member-not-started", cmp.Or(m.initialName, "A new member")+" has not started yet"
-		t.Commands = []string{"kvorum member remove " + m.ID.String()}
+		switch {
+		case quorum:
+			t.Commands = []string{"kvorum member remove " + m.ID.String()}
+		case c.Voters == 2 && m.Voter && !c.begins():
+			t.Text = "The cluster needs it for a quorum, and cannot remove it without one. Start it" + m.place() + ". If it was " +
+				"added by mistake and is not running, restart the existing member once with --force-new-cluster, which keeps " +
+				"all data and removes all other members. To avoid this outage, add a second member with --learner or --join."
+		}
 	}
 	switch {
 	case m.Replica:

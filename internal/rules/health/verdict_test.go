@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -189,5 +190,17 @@ func TestAlarms_RaisedByHand(t *testing.T) {
 	c.Judge(time.Now())
 	if c.Status.Short != "data differ" {
 		t.Errorf("%+v", c.Status)
+	}
+}
+
+func TestWhatToDo_UndoesAnAddedMemberWithoutAQuorum(t *testing.T) {
+	for _, learner := range []bool{false, true} {
+		c := &Cluster{Member: 1, Leader: 1}
+		c.SetMembers([]Record{{ID: 1, Name: "m1", Answers: true}, {ID: 2, Learner: learner}})
+		c.Judge(time.Now())
+		advice := fmt.Sprint(c.Todo)
+		if strings.Contains(advice, "member remove") != learner || strings.Contains(advice, "--force-new-cluster") == learner {
+			t.Errorf("learner %v: %s", learner, advice)
+		}
 	}
 }
