@@ -47,7 +47,7 @@ func withoutPassword(text string) string {
 	return u.Redacted()
 }
 
-// openBucket opens s3://BUCKET/PREFIX?endpoint=URL&region=REGION. What the location does not
+// openBucket opens s3://BUCKET/PREFIX?endpoint=URL&region=REGION&addressing=virtual. What the location does not
 // say comes from the environment variables and files that AWS's tools use too.
 func openBucket(location string) (files, pieces store, err error) {
 	u, err := url.Parse(location)
@@ -55,9 +55,12 @@ func openBucket(location string) (files, pieces store, err error) {
 		return nil, nil, fmt.Errorf("the backup destination is not a valid URL: %w", errors.Unwrap(err)) // err may quote a password
 	}
 	for key := range u.Query() {
-		if key != "endpoint" && key != "region" {
-			return nil, nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint or region", Redacted(location), key)
+		if key != "endpoint" && key != "region" && key != "addressing" {
+			return nil, nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint, region or addressing", Redacted(location), key)
 		}
+	}
+	if query := u.Query(); query.Has("addressing") && query.Get("addressing") != "virtual" {
+		return nil, nil, fmt.Errorf("%s: addressing must be \"virtual\", which puts the bucket in the host name, or be omitted", Redacted(location))
 	}
 	if u.Host == "" || u.User != nil {
 		return nil, nil, fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", Redacted(location))

@@ -55,6 +55,21 @@ func TestBucketURL(t *testing.T) {
 	}
 }
 
+// No request is sent.
+func TestBucket_IsNamedInTheHostOnRequest(t *testing.T) {
+	const location = "s3://bkt/a?endpoint=https://s3.example.com&region=r&addressing="
+	files, _, err := openBucket(location + "virtual")
+	must(t, err)
+	b := files.(*bucket)
+	got, err := b.session.mu.client.Options().EndpointResolverV2.ResolveEndpoint(t.Context(), s3.EndpointParameters{Bucket: &b.name})
+	if err != nil || got.URI.String() != "https://bkt.s3.example.com" {
+		t.Errorf("got %s, %v", &got.URI, err)
+	}
+	if _, _, err := openBucket(location + "other"); err == nil {
+		t.Error("an unknown style is accepted")
+	}
+}
+
 func endpointOf(t *testing.T, server *s3server.Bucket) string {
 	u, err := url.Parse(server.Location)
 	must(t, err)

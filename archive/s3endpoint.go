@@ -39,10 +39,11 @@ var (
 )
 
 // s3Endpoint tells the SDK where to send a request, and for which region to sign it. The SDK itself requires the
-// right region and addressing style as settings, but a backup destination needs neither.
+// right region and addressing style as settings, but a backup destination rarely needs either.
 type s3Endpoint struct {
-	url    *url.URL
-	region atomic.Pointer[string] // configured or guessed at first; corrected by followRegion
+	url     *url.URL
+	virtual bool                   // the destination asks for the bucket in the host name
+	region  atomic.Pointer[string] // configured or guessed at first; corrected by followRegion
 
 	guessed  atomic.Bool // neither the settings nor GetBucketLocation have named the region
 	location func(context.Context) (*s3.GetBucketLocationOutput, error)
@@ -79,7 +80,7 @@ func (e *s3Endpoint) ResolveEndpoint(ctx context.Context, p s3.EndpointParameter
 func (e *s3Endpoint) isOutpost() bool { return strings.Contains(e.url.Hostname(), ".s3-outposts.") }
 
 // bucketURL returns the URL of a bucket. AWS, Google and Alibaba expect the bucket in the host name, unless it contains
-// a dot, which their certificates do not cover. Other servers expect it in the path.
+// a dot, which their certificates do not cover. Most other servers expect it in the path.
 func (e *s3Endpoint) bucketURL(ctx context.Context, bucket, region string) (url.URL, error) {
 	host := e.url.Hostname()
 	if awsPublic.MatchString(host) {
@@ -96,7 +97,8 @@ func (e *s3Endpoint) bucketURL(ctx context.Context, bucket, region string) (url.
 	u := url.URL{Scheme: e.url.Scheme, Host: e.url.Host} // the SDK removes a default port
 	regionalAWS := awsRegional.MatchString(host) && !e.isOutpost()
 	virtual := regionalAWS || host == "storage.googleapis.com" || strings.HasSuffix(host, ".aliyuncs.com")
-	if virtual && (u.Scheme == "http" || !strings.Contains(bucket, ".")) {
+	isCovered := u.Scheme == "http" || !strings.Contains(bucket, ".")
+	if e.virtual || (virtual && isCovered) {
 		u.Host = bucket + "." + u.Host
 	} else {
 		u.Path = "/" + bucket

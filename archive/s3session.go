@@ -86,7 +86,9 @@ func (s *s3Session) adopt(settings awsSettings, loadErr error) {
 		return
 	}
 	region := cmp.Or(s.location.Query().Get("region"), settings.Region)
-	s.mu.client, s.mu.endpoint = s.newClient(settings, newS3Endpoint(endpoint, region)), endpoint.Redacted()
+	resolver := newS3Endpoint(endpoint, region)
+	resolver.virtual = s.location.Query().Has("addressing")
+	s.mu.client, s.mu.endpoint = s.newClient(settings, resolver), endpoint.Redacted()
 }
 
 // client returns the client for the current settings. If they are unusable, it returns the error together with the
