@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"os"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -228,7 +229,7 @@ const historyPauseFactor = 40
 
 // tableError adds to an error of the table what the operator can do.
 func tableError(dir string, err error) error {
-	if errors.As(err, new(state.NewerFormatError)) {
+	if errors.As(err, new(state.NewerFormatError)) || errors.Is(err, os.ErrPermission) { // the data is intact
 		return fmt.Errorf("read the stored data in %s: %w", dir, err)
 	}
 	return fmt.Errorf("read the stored data in %s: %w: restore the correct files, or %s", dir, err, rejoinAdvice)

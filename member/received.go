@@ -82,6 +82,9 @@ func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error
 
 func (r receivedSnapshots) restoreFile(machine *state.Machine, at staging.Position) error {
 	file, err := r.fs.Open(r.path(at))
+	if errors.Is(err, os.ErrPermission) {
+		return fmt.Errorf("open received snapshot: %w", err)
+	}
 	if err != nil {
 		return fmt.Errorf("open received snapshot: %w: this member was to be rebuilt from it; %s", err, rejoinAdvice)
 	}

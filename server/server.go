@@ -23,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/base/resolve"
@@ -159,6 +160,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	defer func() {
 		if err != nil {
 			s.close()
+			err = datadir.ExplainDenial(err, settings.DataDir, settings.WALDir)
 		}
 	}()
 
@@ -271,7 +273,7 @@ func (s *Server) run(ctx context.Context) error {
 		err = s.dir.Remedy(s.Settings, err)
 		s.keepEtcdLayout() // Remedy may have written the file datadir.Stopped, which needs a link
 	}
-	return err
+	return datadir.ExplainDenial(err, s.Settings.DataDir, s.Settings.WALDir)
 }
 
 // serve runs the member and its services until ctx ends or one of them fails, and

@@ -145,7 +145,8 @@ func checkWritable(path string) error {
 	case errors.Is(err, syscall.ENOTDIR):
 		return fmt.Errorf("data directory %s is below a file: choose another --data-dir", path)
 	default:
-		return fmt.Errorf("data directory %s is not writable (%w): %s, or choose another --data-dir", path, err, chownAdvice(path))
+		err = datadir.ExplainDenial(fmt.Errorf("data directory %s is not writable (%w)", path, err), path)
+		return fmt.Errorf("%w, or choose another --data-dir", err)
 	}
 	return nil
 }
@@ -316,15 +317,6 @@ func describeProcess(holder, lock string) string {
 
 func (d *DataDir) identityFile() string { return filepath.Join(d.Path, datadir.Identity) }
 
-// chownAdvice says how to give a directory to the user of this process.
-func chownAdvice(path string) string {
-	return fmt.Sprintf("as root, run \"chown -R %d %s\"", os.Geteuid(), path)
-}
-
-func otherOwner(path string, err error) error {
-	return fmt.Errorf("the data belongs to another user (%w): %s", err, chownAdvice(path))
-}
-
 func (d *DataDir) read() error {
 	text, err := os.ReadFile(d.identityFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -340,7 +332,7 @@ func (d *DataDir) read() error {
 		return nil
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return otherOwner(d.Path, err)
+		return datadir.ExplainDenial(err, d.Path)
 	}
 	if err != nil {
 		return fmt.Errorf("read the identity in the data directory: %w", err)

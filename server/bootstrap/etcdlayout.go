@@ -57,7 +57,7 @@ func readLayout(dataDir string) (etcdData bool, err error) {
 	case isAbsent(err), datadir.HasOwn(dataDir, datadir.Identity): // With an identity at the top, "member" is unused.
 		return datadir.UnfinishedConversion(dataDir) != "", nil
 	case errors.Is(err, fs.ErrPermission):
-		return false, otherOwner(dataDir, err)
+		return false, datadir.ExplainDenial(err, dataDir)
 	}
 	return false, fmt.Errorf("read the data directory: %w", err)
 }

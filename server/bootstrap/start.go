@@ -111,7 +111,7 @@ func readMarker(dir, name string) (content []byte, exists bool, err error) {
 	case isAbsent(err):
 		return nil, false, nil
 	case errors.Is(err, fs.ErrPermission):
-		return nil, false, otherOwner(dir, err)
+		return nil, false, datadir.ExplainDenial(err, dir)
 	}
 	return content, err == nil, err
 }

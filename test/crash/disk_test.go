@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -269,6 +270,18 @@ func TestStart_RefusesForeignDirectory(t *testing.T) {
 	}
 	for _, line := range difference(before, contents(t, s.dir)) {
 		t.Errorf("the directory was changed: %s", line)
+	}
+
+	// A single start as root leaves some files of that user.
+	for _, part := range []string{datadir.Identity, datadir.Table, datadir.Log} {
+		run(t, "chown", "-R", "65534", s.dir)
+		run(t, "find", filepath.Join(datadir.Find(s.dir), part), "-type", "f", "-exec", "chown", "0", "{}", "+")
+		p := start(t, append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", readable}, s.flags()...)...)
+		code, out := p.code(t), p.output.String()
+		isExplained := strings.Contains(out, "belongs to the user root") && strings.Contains(out, "chown -R 65534 ")
+		if code != 1 || !isExplained || strings.Contains(out, "rejoin") {
+			t.Errorf("with a foreign %s, the exit code is %d: %s", part, code, out)
+		}
 	}
 	s.whole(t)
 }
