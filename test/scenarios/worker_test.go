@@ -56,3 +56,30 @@ func TestWorker_LeavesTheRetriesToAHealthyOne(t *testing.T) {
 		}
 	})
 }
+
+func TestDelay_EndsAtItsOriginalTimeAfterARestart(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		p, began := c.program("", c.urls()...), time.Now()
+		delays := []time.Duration{20 * time.Second, 35 * time.Second, 24 * time.Hour} // the first ends during the outage
+		for _, delay := range delays {
+			must(t, errorOf(p.Enqueue(within(t), "mail", nil, &client.EnqueueOptions{Delay: delay})))
+		}
+		time.Sleep(15 * time.Second)
+		for _, m := range c.members {
+			m.kill()
+		}
+		time.Sleep(6 * time.Second)
+		for _, m := range c.members {
+			m.start()
+		}
+		done := c.workFor(20*time.Second, 0, func(j client.Job) bool {
+			if late := time.Since(began) - delays[j.ID-1]; late < 0 || late > 8*time.Second {
+				t.Errorf("job %d is %v late", j.ID, late)
+			}
+			return true
+		})
+		if done != 2 {
+			t.Errorf("%d jobs are done", done)
+		}
+	})
+}

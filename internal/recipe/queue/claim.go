@@ -156,7 +156,7 @@ func (m *Module) Release(ctx context.Context, c Caller, name string, r Receipt, 
 		if result.Dead {
 			ops = q.bury(job)
 		} else if how.Delay > 0 {
-			ops = append(ops, kv.Put(q.of(delays, r.id), nil, lease(how.Delay)))
+			ops = append(ops, kv.Put(q.of(delays, r.id), m.delayValue(how.Delay), lease(how.Delay)))
 		}
 		return q.ifClaimed(r, append(ops, kv.Delete(q.of(claims, r.id)))...)
 	}))

@@ -84,6 +84,9 @@ func NewModule(host coord.Host) *Module {
 
 // Run implements coord.Module.
 func (m *Module) Run(ctx context.Context) {
+	var ending sync.WaitGroup
+	defer ending.Wait()
+	ending.Go(func() { m.endInterruptedDelays(ctx) })
 	var warned time.Time
 	list := func(ctx context.Context) (Listing, error) { return List(ctx, m.host.Store, metricQueuesMax) }
 	kv.Poll(ctx, m.host, Prefix, list, func(l Listing) {

@@ -137,14 +137,14 @@ func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall, beg
 	return written.GetSucceeded(), err
 }
 
-func (k keys) writesOf(p Put, id int64, lease func(time.Duration) int64) []kv.Op {
+func (q *queue) writesOf(p Put, id int64, lease func(time.Duration) int64) []kv.Op {
 	job := Job{Enqueued: now(), Size: len(p.Body), AttemptsMax: cmp.Or(p.Attempts, AttemptsDefault)}
-	ops := []kv.Op{kv.Put(k.of(jobs, id), job.encode(), 0), kv.Put(k.of(body, id), p.Body, 0)}
+	ops := []kv.Op{kv.Put(q.of(jobs, id), job.encode(), 0), kv.Put(q.of(body, id), p.Body, 0)}
 	if p.Delay > 0 {
-		ops = append(ops, kv.Put(k.of(delays, id), nil, lease(p.Delay)))
+		ops = append(ops, kv.Put(q.of(delays, id), q.module.delayValue(p.Delay), lease(p.Delay)))
 	}
 	if p.Key != "" {
-		ops = append(ops, kv.Put(k.folder(ids)+p.Key, strconv.AppendInt(nil, id, 10), lease(cmp.Or(p.KeyTTL, KeyTTLDefault))))
+		ops = append(ops, kv.Put(q.folder(ids)+p.Key, strconv.AppendInt(nil, id, 10), lease(cmp.Or(p.KeyTTL, KeyTTLDefault))))
 	}
 	return ops
 }

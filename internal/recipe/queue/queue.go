@@ -5,7 +5,7 @@
 //	jobs/ID    the Job, until it is acknowledged or dead
 //	body/ID    its bytes, apart so that they are written only once
 //	claims/ID  on a lease: a worker has the job. The value is the receipt
-//	delays/ID  on a lease: the job must not be taken yet
+//	delays/ID  on a lease: the job must not be taken yet. The value is empty, or the due time; see delays.go
 //	dead/ID    the Job, after its last attempt has failed
 //	ids/TEXT   on a lease: the ID of the job that was put with this idempotency key
 //	ids/       a digest of the last job that had the header Idempotency-Key; see putOnce

@@ -1,0 +1,133 @@
+package queue
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// A delay ends when its lease expires, which needs no wall clock. But a lease starts again after an outage. So the key of a
+// delay also holds the time at which its job is due, and a member deletes the delays that it finds at its start once they are
+// overdue. It cannot revoke their leases instead, which claims and idempotency keys share.
+
+const (
+	// clockMargin allows for the difference between the clocks of members. It also lets an undisturbed lease expire first.
+	clockMargin = 2 * time.Second
+
+	delayHorizon = time.Hour // later delays are read again instead of being kept in memory
+	delayPage    = 1000
+)
+
+// delayValue returns the value of the key of a delay that begins now. It is empty at a proxy, whose clock nobody monitors.
+func (m *Module) delayValue(delay time.Duration) []byte {
+	if m.host.HasKeys == nil {
+		return nil
+	}
+	return now().Add(delay).AppendFormat(nil, time.RFC3339Nano)
+}
+
+// storedDelay is a key below delays/.
+type storedDelay struct {
+	key      string
+	modified int64
+	overdue  time.Time
+}
+
+// endInterruptedDelays returns when all delays from before the start of this member have ended.
+func (m *Module) endInterruptedDelays(ctx context.Context) {
+	if m.host.HasKeys == nil {
+		return
+	}
+	for !m.host.HasKeys(Prefix) { // the member may still be replaying its log
+		if !pause.For(ctx, time.Second) {
+			return
+		}
+	}
+	scan := delayScan{store: m.host.Store.WithCallTimeout(callTimeout)}
+	for retry := (pause.Backoff{Min: time.Second, Max: time.Minute}); ctx.Err() == nil; {
+		horizon := time.Now().Add(delayHorizon)
+		soon, hasLater, err := scan.read(ctx, horizon)
+		if err == nil {
+			err = endDelays(ctx, scan.store, soon)
+		}
+		switch {
+		case err != nil:
+			retry.Wait(ctx)
+		case hasLater:
+			pause.For(ctx, time.Until(horizon))
+		default:
+			return
+		}
+	}
+}
+
+// A delayScan reads the delays of all queues that existed at its first read.
+type delayScan struct {
+	store    coord.Store
+	revision int64 // of that read
+}
+
+// read returns the delays that are overdue before a time, in that order, and whether there are others.
+func (s *delayScan) read(ctx context.Context, before time.Time) (soon []storedDelay, hasLater bool, _ error) {
+	names, _, err := findNames(ctx, s.store, math.MaxInt32-1)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, name := range names {
+		page := kv.Prefix(keysOf(name).folder(delays))
+		page.Limit = delayPage
+		for more := true; more; {
+			r, err := s.store.KV.Range(ctx, page)
+			if err != nil {
+				return nil, false, err
+			}
+			if s.revision == 0 {
+				s.revision = r.Header.Revision
+			}
+			for _, pair := range r.Kvs {
+				switch due, err := time.Parse(time.RFC3339Nano, string(pair.Value)); {
+				case err != nil, pair.ModRevision > s.revision:
+					// Only its lease ends it.
+				case due.Before(before):
+					soon = append(soon, storedDelay{string(pair.Key), pair.ModRevision, due.Add(clockMargin)})
+				default:
+					hasLater = true
+				}
+			}
+			if more = r.More; more {
+				page.Key = append(slices.Clip(r.Kvs[len(r.Kvs)-1].Key), 0)
+			}
+		}
+	}
+	slices.SortFunc(soon, func(a, b storedDelay) int { return a.overdue.Compare(b.overdue) })
+	return soon, hasLater, nil
+}
+
+// endDelays deletes each of some sorted delays once it is overdue, unless its job has got another delay by then.
+func endDelays(ctx context.Context, s coord.Store, pending []storedDelay) error {
+	for len(pending) > 0 && ctx.Err() == nil {
+		txn := &pb.TxnRequest{}
+		for _, d := range pending[:min(len(pending), batchOpsMax)] {
+			if time.Now().Before(d.overdue) {
+				break
+			}
+			txn.Success = append(txn.Success, kv.Nested(kv.If(kv.Modified(d.key, d.modified), kv.Delete(d.key))))
+		}
+		if len(txn.Success) == 0 {
+			pause.For(ctx, time.Second) // this gathers a batch, and follows a correction of the clock
+			continue
+		}
+		if _, err := s.KV.Txn(ctx, txn); err != nil {
+			return err
+		}
+		pending = pending[len(txn.Success):]
+	}
+	return ctx.Err()
+}
