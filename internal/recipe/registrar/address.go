@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -62,9 +63,9 @@ func withHost(r services.Registration, local string) services.Registration {
 	return r
 }
 
-// localAddress returns the address from which this machine reaches the cluster: that of a connection that works, since
-// members may advertise addresses that are valid only on their own machines. Behind a local proxy, that address says
-// nothing, so the route to the members decides.
+// localAddress returns the address from which this machine reaches the members. The route to them decides, because the connection
+// may lead to a local proxy, for example on a container bridge. Members may advertise addresses that are valid only on their own
+// machines, however. The result is then the address of the connection.
 func localAddress(ctx context.Context, conn grpc.ClientConnInterface, timeout time.Duration) (netip.Addr, error) {
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -73,10 +74,40 @@ func localAddress(ctx context.Context, conn grpc.ClientConnInterface, timeout ti
 	if err != nil {
 		return netip.Addr{}, err
 	}
+	route := routeTo(ctx, list.Members)
+	if reachable(route) {
+		return route, nil
+	}
 	if local, ok := used.LocalAddr.(*net.TCPAddr); ok && reachable(local.AddrPort().Addr()) {
 		return local.AddrPort().Addr().Unmap(), nil
 	}
-	return routeTo(ctx, list.Members), nil
+	return route, nil
+}
+
+// isAssigned reports whether an interface of this machine has an address. It returns true if that is unknown.
+func isAssigned(ip netip.Addr) bool {
+	all, err := net.InterfaceAddrs()
+	return err != nil || slices.ContainsFunc(all, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(ip.AsSlice())
+	})
+}
+
+// awaitNewAddress waits until the machine has lost an address, and find returns another usable one. It returns false if ctx ends
+// first. While the machine has the address, it makes no requests.
+func awaitNewAddress(
+	ctx context.Context, old netip.Addr, interval time.Duration, has func(netip.Addr) bool, find func() (netip.Addr, error),
+) (netip.Addr, bool) {
+	for pause.For(ctx, interval) {
+		if has(old) {
+			continue
+		}
+		// The heartbeats report errors. Without any route, the result is the loopback address.
+		if ip, err := find(); err == nil && ip != old && reachable(ip) {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
 }
 
 // reachable reports whether other machines can use an address.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -54,9 +55,26 @@ func TestLocalAddress_BehindALocalProxyIsThatOfTheRoute(t *testing.T) {
 	}
 	for _, addr := range all {
 		if own, ok := addr.(*net.IPNet); ok && own.IP.To4() != nil && own.IP.IsGlobalUnicast() {
-			checkLocalAddress(t, "127.0.0.1", "http://"+own.IP.String()+":2379", own.IP.String())
+			for _, proxy := range []string{"127.0.0.1", "192.0.2.7"} {
+				checkLocalAddress(t, proxy, "http://"+own.IP.String()+":2379", own.IP.String())
+			}
 			return
 		}
 	}
 	t.Skip("this machine has only loopback addresses")
+}
+
+func TestAwaitNewAddress_AsksOnlyAfterTheLossAndSkipsLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, found := time.Now(), []string{"192.0.2.7", "127.0.0.1", "an error", "192.0.2.8"}
+		has := func(netip.Addr) bool { return time.Since(began) <= time.Minute }
+		got, _ := awaitNewAddress(t.Context(), netip.MustParseAddr(found[0]), time.Second, has, func() (netip.Addr, error) {
+			next := found[0]
+			found = found[1:]
+			return netip.ParseAddr(next)
+		})
+		if got.String() != "192.0.2.8" || time.Since(began) != 64*time.Second {
+			t.Errorf("got %v after %v", got, time.Since(began))
+		}
+	})
 }

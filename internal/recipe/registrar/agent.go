@@ -93,19 +93,8 @@ func Start(conn *cluster.Conn, o Options) *Agent {
 		if _, err := netip.ParseAddrPort(r.Addr); err != nil && r.Addr != "" {
 			a.Logf("the address is a host name, so DNS has only SRV records for this instance")
 		}
-		var monitor Monitor
-		if o.MonitorOf != nil {
-			monitor = o.MonitorOf(r.Addr)
-		}
-		a.update(func() {
-			a.mu.base = &r
-			if monitor != nil {
-				a.mu.failing = "starting"
-			}
-		})
-		if monitor != nil {
-			wg.Go(func() { monitor(ctx, a.SetHealth) })
-		}
+		stopChecks := a.announce(ctx, r)
+		wg.Go(func() { a.followAddress(ctx, r, stopChecks) })
 		if r.Leader {
 			wg.Go(func() { a.campaign(ctx, r) })
 		}
@@ -114,6 +103,46 @@ func Start(conn *cluster.Conn, o Options) *Agent {
 		a.beat(ctx)
 	})
 	return a
+}
+
+// announce makes the heartbeats send a complete registration, and checks its address until stopChecks is called.
+func (a *Agent) announce(ctx context.Context, r services.Registration) (stopChecks func()) {
+	var monitor Monitor
+	if a.options.MonitorOf != nil {
+		monitor = a.options.MonitorOf(r.Addr)
+	}
+	a.update(func() {
+		a.mu.base = &r
+		if monitor != nil {
+			a.mu.failing = "starting"
+		}
+	})
+	ctx, cancel := context.WithCancel(ctx)
+	var checks sync.WaitGroup
+	if monitor != nil {
+		checks.Go(func() { monitor(ctx, a.SetHealth) })
+	}
+	return func() { cancel(); checks.Wait() }
+}
+
+// followAddress announces each new address of the machine, if the agent has chosen the host of r. When ctx ends, it stops the checks.
+func (a *Agent) followAddress(ctx context.Context, r services.Registration, stopChecks func()) {
+	defer func() { stopChecks() }()
+	first, err := netip.ParseAddrPort(r.Addr)
+	if err != nil || !strings.HasPrefix(a.options.Registration.Addr, ":") || !isAssigned(first.Addr()) {
+		<-ctx.Done()
+		return
+	}
+	find := func() (netip.Addr, error) { return localAddress(ctx, a.conn.Store.Conn, a.conn.Timeout) }
+	for ip := first.Addr(); ; {
+		next, ok := awaitNewAddress(ctx, ip, r.TTL/3, isAssigned, find)
+		if !ok {
+			return
+		}
+		a.Logf("the address of this machine has changed from %v to %v", ip, next)
+		stopChecks()
+		ip, stopChecks = next, a.announce(ctx, withHost(a.options.Registration, next.String()))
+	}
 }
 
 // Logf logs a message about the instance.
