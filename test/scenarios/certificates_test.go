@@ -60,6 +60,39 @@ func TestClient_FollowsItsCAFile(t *testing.T) {
 	})
 }
 
+func TestClientCertificate_IsNotReportedAfterItsRenewal(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		ca := authority.New(t, "ca")
+		cfg := client.Config{Endpoints: []string{c.secure(ca, ca)}, Context: resolve.WithNetwork(context.Background(), c.sockets.Dial)}
+		cert, key := ca.Issue("shop", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(time.Minute) }).Files(t)
+		must(t, tlsfiles.Files{Cert: cert, Key: key, CA: ca.File(), Warn: func(error) {}}.Apply(&cfg))
+		p, err := client.New(cfg)
+		must(t, err)
+		defer p.Close()
+		changes := p.Watch(t.Context(), "k")
+		held, err := p.Lock(within(t), "l", nil)
+		must(t, err)
+		defer keepRunning(t, "the worker", func(ctx context.Context) any {
+			return p.Work(ctx, "q", func(context.Context, client.Job) error { return nil }, &client.WorkOptions{Concurrency: 2})
+		})()
+		time.Sleep(time.Second)
+
+		for _, issuer := range []*authority.Authority{authority.New(t, "untrusted"), ca} {
+			renewed := issuer.Issue("shop")
+			must(t, os.WriteFile(cert, renewed.Cert, 0o600))
+			must(t, os.WriteFile(key, renewed.Key, 0o600))
+			time.Sleep(45 * time.Second)
+			must(t, errorOf(p.Put(within(t), "k", "")))
+			if r := <-changes; len(r.Events) != 1 || held.Context().Err() != nil {
+				t.Errorf("the watch has %v, and the lock %v", r, held.Context().Err())
+			}
+			if _, out, _ := c.members[1].command("doctor"); strings.Contains(out, `certificate of "shop"`) == (issuer == ca) {
+				t.Errorf("trusted: %v; %s", issuer == ca, out)
+			}
+		}
+	})
+}
+
 func TestClientCertificate_IsReportedBeforeItExpires(t *testing.T) {
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		ca := authority.New(t, "ca")

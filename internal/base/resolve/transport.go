@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,4 +17,10 @@ const handshakeTimeout = time.Minute
 // Either argument may be nil, for the default of net/http.
 func NewTransport(dial func(ctx context.Context, network, address string) (net.Conn, error), config *tls.Config) *http.Transport {
 	return &http.Transport{DialContext: dial, TLSClientConfig: config, TLSHandshakeTimeout: handshakeTimeout, MaxIdleConnsPerHost: 64}
+}
+
+// RenewTransport makes later requests use new connections, and closes each old one once it is idle. CloseIdleConnections alone
+// would not do that, since the next request cancels its effect on the busy ones.
+func RenewTransport(t *atomic.Pointer[http.Transport]) {
+	t.Swap(t.Load().Clone()).CloseIdleConnections()
 }

@@ -18,6 +18,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -51,7 +52,7 @@ type Options struct {
 // Client is safe for concurrent use.
 type Client struct {
 	options    Options
-	transports []*http.Transport // one for each endpoint
+	transports []atomic.Pointer[http.Transport] // one for each endpoint
 }
 
 // New returns a client, which connects with its first request.
@@ -65,8 +66,8 @@ func New(o Options) *Client {
 	if o.TLS == nil {
 		o.TLS = func() *tls.Config { return nil }
 	}
-	c := &Client{options: o}
-	for _, e := range o.Endpoints {
+	c := &Client{options: o, transports: make([]atomic.Pointer[http.Transport], len(o.Endpoints))}
+	for i, e := range o.Endpoints {
 		dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 			// A machine may have HTTPS_PROXY for other programs, with a proxy that cannot reach the cluster.
 			return o.Dialer.Dial(ctx, resolve.DirectFirst, e.Network, e.Address, o.DialTimeout)
@@ -79,15 +80,22 @@ func New(o Options) *Client {
 			}
 			return resolve.Handshake(ctx, raw, address, cmp.Or(o.TLS(), new(tls.Config)))
 		}
-		c.transports = append(c.transports, t)
+		c.transports[i].Store(t)
 	}
 	return c
 }
 
 // Close closes the idle connections.
 func (c *Client) Close() {
-	for _, t := range c.transports {
-		t.CloseIdleConnections()
+	for i := range c.transports {
+		c.transports[i].Load().CloseIdleConnections()
+	}
+}
+
+// Reconnect makes later requests use new connections.
+func (c *Client) Reconnect() {
+	for i := range c.transports {
+		resolve.RenewTransport(&c.transports[i])
 	}
 }
 
@@ -320,7 +328,7 @@ func (c *Client) sendTo(ctx context.Context, i int, q Request) (Response, error)
 	}
 	sent := time.Now()
 	pool := c.options.Pool
-	response, err := (&http.Client{Transport: pool.Transport(pool.Endpoints()[i], c.transports[i])}).Do(request)
+	response, err := (&http.Client{Transport: pool.Transport(pool.Endpoints()[i], c.transports[i].Load())}).Do(request)
 	if err != nil {
 		return Response{}, err
 	}

@@ -94,6 +94,9 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c.Store.Holdings, c.Store.Budget = new(heartbeat.Holdings), c.pool.Budget()
 	c.Lease = leases{c.Lease}
 	c.Watcher = newWatcher(c)
+	if tlsfiles.HasCertificate(cfg) {
+		c.running.Go(func() { c.pool.FollowCertificate(c.Ctx(), func() *tls.Config { return cfg.TLS }, c.API.Reconnect) })
+	}
 	c.running.Go(func() { tlsfiles.WarnOfExpiry(c.Ctx(), cfg) })
 	c.running.Go(func() { c.pool.FollowHoldings(c.Ctx(), c.Store.Holdings) })
 	return c, nil

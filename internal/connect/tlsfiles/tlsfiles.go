@@ -107,6 +107,12 @@ func optionOf(cfg clientv3.Config) *option {
 	return nil
 }
 
+// HasCertificate reports whether cfg takes its client certificate from a file.
+func HasCertificate(cfg clientv3.Config) bool {
+	o := optionOf(cfg)
+	return o != nil && o.files.Cert != ""
+}
+
 // Current returns the TLS configuration for one new connection. Without files, that is cfg.TLS.
 func Current(cfg clientv3.Config) *tls.Config {
 	if o := optionOf(cfg); o != nil {

@@ -10,6 +10,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"slices"
+	"sync/atomic"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -20,12 +21,12 @@ import (
 // httpForwarder forwards HTTP requests other than gRPC.
 type httpForwarder struct {
 	up        *Upstream
-	transport *http.Transport
+	transport atomic.Pointer[http.Transport]
 }
 
 func (h *httpForwarder) init(u *Upstream) {
 	h.up = u
-	h.transport = resolve.NewTransport(func(ctx context.Context, _, host string) (net.Conn, error) {
+	transport := resolve.NewTransport(func(ctx context.Context, _, host string) (net.Conn, error) {
 		address, err := addressOf(host)
 		if err != nil {
 			return nil, err
@@ -36,7 +37,8 @@ func (h *httpForwarder) init(u *Upstream) {
 		}
 		return conn, err
 	}, nil)
-	h.transport.DisableCompression = true
+	transport.DisableCompression = true
+	h.transport.Store(transport)
 }
 
 // http.Transport keeps idle connections by host, but an address also has a
@@ -91,7 +93,7 @@ func (h *httpForwarder) RoundTrip(r *http.Request) (response *http.Response, err
 		if r.Body != nil {
 			out.Body = io.NopCloser(r.Body) // the transport closes it even if the connection fails
 		}
-		response, err = h.up.pool.Transport(e, h.transport).RoundTrip(out)
+		response, err = h.up.pool.Transport(e, h.transport.Load()).RoundTrip(out)
 		if !detach() && err == nil {
 			response.Body.Close()
 			response, err = nil, attempt.Err()
@@ -119,7 +121,7 @@ func (h *httpForwarder) ready(ctx context.Context, e *failover.Endpoint) bool {
 		return false
 	}
 	direct(r, e)
-	response, err := h.transport.RoundTrip(r)
+	response, err := h.transport.Load().RoundTrip(r)
 	if err != nil {
 		return false
 	}

@@ -131,13 +131,20 @@ func New(o Options) (*Upstream, error) {
 
 // Close ends all connections and calls. Run must have returned.
 func (u *Upstream) Close() error {
-	u.http.transport.CloseIdleConnections()
+	u.http.transport.Load().CloseIdleConnections()
 	u.pool.Close()
 	return u.conn.Close()
 }
 
 // Run checks the members and updates their addresses until ctx ends.
 func (u *Upstream) Run(ctx context.Context) {
+	if u.options.TLS != nil {
+		var following sync.WaitGroup
+		defer following.Wait()
+		following.Go(func() {
+			u.pool.FollowCertificate(ctx, u.options.TLS, func() { resolve.RenewTransport(&u.http.transport) })
+		})
+	}
 	var synced time.Time
 	every := u.options.SyncInterval
 	if every < 0 {
