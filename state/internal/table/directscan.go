@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
@@ -32,12 +33,12 @@ func (s *diskSnapshot) Scan(from, to []byte, visit func(key, value []byte) bool)
 
 func (s *diskSnapshot) ScanFiles(from, to []byte, visit func(key, value []byte) bool, file func([]byte) bool) error {
 	c := scanCursor{next: bytes.Clone(from), visit: visit, file: file}
-	size := 0
+	size, limit := 0, knob.Apply(knob.TableDirect, directBytes)
 	err := scan(s.snap, from, to, func(key, value []byte) bool {
 		size += len(key) + len(value)
-		return c.pass(key, value) && size < directBytes
+		return c.pass(key, value) && size < limit
 	})
-	if err != nil || c.stopped || size < directBytes {
+	if err != nil || c.stopped || size < limit {
 		return err
 	}
 	files, err := s.table.isolatedFiles()
@@ -46,12 +47,13 @@ func (s *diskSnapshot) ScanFiles(from, to []byte, visit func(key, value []byte) 
 	}
 	for _, f := range files {
 		first, last := f.Smallest.UserKey, f.Largest.UserKey
-		if f.Size < directBytes || bytes.Compare(first, from) < 0 || bytes.Compare(last, to) >= 0 {
+		if f.Size < uint64(limit) || bytes.Compare(first, from) < 0 || bytes.Compare(last, to) >= 0 {
 			continue
 		}
 		if err := c.scanTo(s.snap, first); err != nil || c.stopped {
 			return err
 		}
+		knob.TableDirect.Reach()
 		s.scanFile(f, &c)
 		if c.stopped {
 			return nil
