@@ -147,7 +147,8 @@ func (r *reporter) send(
 		}
 		sender := r.senders[report.Target]
 		err := write(sender, ctx, store.WithCallTimeout(timeout), report)
-		if ctx.Err() != nil || (failover.Transient(err) && !services.InUse(err)) { // the views report an outage
+		isOutage := failover.Transient(err) && !failover.Misdirected(err) && !services.InUse(err)
+		if ctx.Err() != nil || isOutage { // the views report an outage
 			return held, outagePause + store.Budget.Spend(machines.Interval)
 		}
 		if err == nil || services.InUse(err) {
