@@ -52,7 +52,7 @@ func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err e
 	}
 	dir := filepath.Dir(h.dir)
 	f := &fleet{fleetVariant: v, target: h, dir: dir}
-	binary, err := buildFleet(ctx, h.product, dir)
+	binary, err := buildClients(ctx, h.product, dir, fleetSource)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err e
 		}
 	}()
 	if _, err = f.operator.Put(ctx, fleetKey, "first"); err == nil && v.secure {
-		err = f.addCertificateUser(ctx)
+		err = h.addCertificateUser(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -100,38 +100,42 @@ func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err e
 	return f, nil
 }
 
-// buildFleet builds the machines. Those of a baseline get its client if it was given as a commit.
-func buildFleet(ctx context.Context, p product, dir string) (binary string, _ error) {
+// buildClients builds the program in source. That of a baseline gets its client if it was given as a commit.
+func buildClients(ctx context.Context, p product, dir, source string) (binary string, _ error) {
 	root, err := moduleRoot()
 	if err != nil {
 		return "", err
 	}
 	if p.source == "" {
-		binary = filepath.Join(dir, "fleet")
-		return binary, compile(ctx, binary, root, fleetSource)
+		binary = filepath.Join(dir, filepath.Base(source))
+		return binary, compile(ctx, binary, root, source)
 	}
-	binary, copied := filepath.Join(dir, "fleet-"+p.name), filepath.Join(p.source, fleetSource)
-	if err := errors.Join(os.RemoveAll(copied), os.CopyFS(copied, os.DirFS(filepath.Join(root, fleetSource)))); err != nil {
+	binary, copied := filepath.Join(dir, filepath.Base(source)+"-"+p.name), filepath.Join(p.source, source)
+	if err := errors.Join(os.RemoveAll(copied), os.CopyFS(copied, os.DirFS(filepath.Join(root, source)))); err != nil {
 		return "", err
 	}
-	return binary, compile(ctx, binary, p.source, fleetSource)
+	return binary, compile(ctx, binary, p.source, source)
 }
 
 // addCertificateUser enables authentication, with a user for the name in the certificate.
-func (f *fleet) addCertificateUser(ctx context.Context) error {
-	c := f.operator
+func (s *server) addCertificateUser(ctx context.Context) error {
+	c, err := s.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
 	_, userErr := c.UserAddWithOptions(ctx, certificateName, "", &clientv3.UserAddOptions{NoPassword: true})
 	_, roleErr := c.RoleAdd(ctx, "machines")
 	_, permissionErr := c.RoleGrantPermission(ctx, "machines", "/", "0", clientv3.PermissionType(clientv3.PermReadWrite))
 	_, grantErr := c.UserGrantRole(ctx, certificateName, "machines")
-	if err := errors.Join(userErr, roleErr, permissionErr, grantErr, f.target.addRoot(ctx)); err != nil {
+	if err := errors.Join(userErr, roleErr, permissionErr, grantErr, s.addRoot(ctx)); err != nil {
 		return err
 	}
-	_, err := c.AuthEnable(ctx)
+	_, err = c.AuthEnable(ctx)
 	return err
 }
 
-func (f *fleet) members() []*server { return append([]*server{f.target.server}, f.target.others...) }
+func (f *fleet) members() []*server { return f.target.members() }
 
 func urlsOf(servers []*server) (all []string) {
 	for _, s := range servers {

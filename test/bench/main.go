@@ -61,6 +61,9 @@ type options struct {
 	kubernetes string
 	objects    string
 	size       float64
+
+	uses      string
+	zooKeeper string
 }
 
 // validate checks the flags whose mistakes would show only late in a run.
@@ -75,7 +78,8 @@ func (o options) validate() error {
 	case o.trace != "" && o.page != "":
 		return errors.New("--trace slows the servers, so it cannot be combined with --page")
 	}
-	return nil
+	_, err := parseUses(o.uses)
+	return err
 }
 
 // duration returns the length of the measured part of a round.
@@ -124,7 +128,7 @@ func parse() options {
 	flag.StringVar(&o.etcd34, "etcd34", "etcd", "path of etcd 3.4, the last version with the v2 API, for group "+v2Group)
 	flag.StringVar(&o.dir, "dir", "", "directory for the data; default: the system's temporary directory")
 	flag.BoolVar(&o.tls, "tls", false, "use TLS for both")
-	flag.BoolVar(&o.alone, "alone", false, "do not run etcd in loads of several steps")
+	flag.BoolVar(&o.alone, "alone", false, "do not run etcd or ZooKeeper in loads of several steps")
 	flag.BoolVar(&o.peers, "peers", false, "compare puts with those of Redis, ZooKeeper and NATS, and run nothing else")
 	flag.StringVar(&o.chart, "chart", "", "with -peers: draw the results into this SVG file; for group scale: one for each load into this directory")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of tables")
@@ -134,7 +138,7 @@ func parse() options {
 	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady, slow-disk, large and replace")
 	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts, and that stalls holds")
 	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
-	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large and data-standby measure puts; a fleet idles for a third of it")
+	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large and data-standby measure puts; a fleet idles for a third of it, and ZooKeeper warms up for all of it")
 	flag.DurationVar(&o.searchTime, "search", 0, "time limit of that search for each server; default: none")
 	flag.StringVar(&o.baseline, "baseline", "", "path or commit of another version of kvorum, which runs too in loads of several steps")
 	flag.BoolVar(&o.busy, "busy", false, "print tables even if other processes used over a tenth of the cores; pages and charts never get them")
@@ -142,6 +146,8 @@ func parse() options {
 	flag.StringVar(&o.kubernetes, "kubernetes", "1.37", "version of the API servers that nodes and stalls simulate: 1.37 or 1.38")
 	flag.StringVar(&o.objects, "objects", encrypted, "values of nodes, stalls, large and replace: "+encrypted+" or "+compressible)
 	flag.Float64Var(&o.size, "size", 1, "gigabytes of objects for large and replace")
+	flag.StringVar(&o.uses, "uses", "", "operations for group "+applicationGroup+", each with an optional number of users, such as put,lock:32; default: all")
+	flag.StringVar(&o.zooKeeper, "zookeeper", zooKeeperJar, "path of ZooKeeper's JAR file, for group "+applicationGroup+"; empty: leave it out")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "bench: unknown argument %q\n", flag.Arg(0))
@@ -304,7 +310,7 @@ func sections(o options) []*section {
 		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
 		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o), etcdTool(o), smallStore(o),
 		burst(o, "burst", false), burst(o, "burst-compacted", true)}
-	return append(all, fleetSections(o)...)
+	return slices.Concat(all, fleetSections(o), applicationSections(o))
 }
 
 func (s *section) group() string {

@@ -48,7 +48,7 @@ func comparePeers(ctx context.Context, o options, products [2]product, on machin
 				func(bool) peer.Protocol { return peer.Redis{} })
 		}},
 		{"ZooKeeper", "no history, no ranges of keys; all values in memory", func(ctx context.Context, dir string) (running, error) {
-			return startPeer(ctx, o, dir, []string{"java", "-cp", "/usr/share/java/zookeeper.jar", "org.apache.zookeeper.server.ZooKeeperServerMain"},
+			return startPeer(ctx, o, dir, []string{"java", "-cp", zooKeeperJar, "org.apache.zookeeper.server.ZooKeeperServerMain"},
 				"dataDir=%s\nclientPort=%s\nclientPortAddress=127.0.0.1\ntickTime=2000\nadmin.enableServer=false\n",
 				func(fill bool) peer.Protocol { return &peer.ZooKeeper{Create: fill} })
 		}},

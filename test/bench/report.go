@@ -166,12 +166,18 @@ func (s *section) markdown(a, z string) string {
 		return fmt.Sprintf("%s\n%s:\n\n%s", othersLine(s.Others), s.What, s.lines())
 	}
 	figures := table{{s.What, a, z, a + " / " + z, "goal"}}
-	withBaseline := slices.ContainsFunc(s.Figures, func(f figure) bool { return f.Rounds[baselineColumn] != nil })
+	withZooKeeper, withBaseline := s.hasColumn(zooKeeperColumn), s.hasColumn(baselineColumn)
+	if withZooKeeper {
+		figures[0] = append(figures[0], zooKeeperName, a+" / "+zooKeeperName)
+	}
 	if withBaseline {
 		figures[0] = append(figures[0], baselineName, a+" / "+baselineName)
 	}
 	for _, f := range s.Figures {
 		row := []string{f.Name, f.show(kvorumColumn), f.show(etcdColumn), ratio(f.quotient(etcdColumn)), f.verdict()}
+		if withZooKeeper {
+			row = append(row, f.show(zooKeeperColumn), ratio(f.quotient(zooKeeperColumn)))
+		}
 		if withBaseline {
 			row[1] += f.extremes(kvorumColumn) // a difference between versions must exceed the noise
 			row = append(row, f.show(baselineColumn)+f.extremes(baselineColumn), ratio(f.quotient(baselineColumn)))
@@ -179,6 +185,10 @@ func (s *section) markdown(a, z string) string {
 		figures = append(figures, row)
 	}
 	return fmt.Sprintf("%s\n%s", othersLine(s.Others), figures)
+}
+
+func (s *section) hasColumn(column int) bool {
+	return slices.ContainsFunc(s.Figures, func(f figure) bool { return f.Rounds[column] != nil })
 }
 
 func (r row) show(i int, text string) string {

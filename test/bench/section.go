@@ -30,6 +30,8 @@ type section struct {
 	apart    bool       // only one server runs at a time, with a new cluster in each round
 	wrappers [][]string // as in product
 
+	zooKeeper bool // run ZooKeeper wherever etcd runs
+
 	// prepare runs once with each server, before the steps. It may be nil.
 	prepare func(context.Context, *target) error
 
@@ -42,11 +44,12 @@ type section struct {
 // step runs with one server.
 type step func(context.Context, *target) ([]measure, error)
 
-// The columns of a figure, one for each server. Only --baseline fills the last.
+// The columns of a figure, one for each server.
 const (
 	kvorumColumn = iota
 	etcdColumn
 	baselineColumn
+	zooKeeperColumn
 	columns
 )
 
@@ -179,6 +182,9 @@ func (s *section) compare(ctx context.Context, o options, products [2]product, b
 	}
 	if !s.alone && !o.alone {
 		chosen = append(chosen, products[etcdColumn])
+		if s.zooKeeper && o.zooKeeper != "" {
+			chosen = append(chosen, product{name: zooKeeperName, column: zooKeeperColumn, binary: o.zooKeeper})
+		}
 	}
 	rounds := 1
 	if s.repeated {

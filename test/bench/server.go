@@ -89,6 +89,9 @@ type server struct {
 // newServer starts a cluster with new data directories in dir, waits until it
 // is healthy, and returns its leader.
 func newServer(ctx context.Context, p product, dir string, members int) (_ *server, err error) {
+	if p.isZooKeeper() {
+		return newZooKeeper(ctx, p, dir, members)
+	}
 	var all []*server
 	defer func() {
 		if err != nil {
@@ -166,6 +169,9 @@ func leader(ctx context.Context, all []*server) (found *server, err error) {
 	})
 	return found, err
 }
+
+// members returns all members, beginning with this one.
+func (s *server) members() []*server { return append([]*server{s}, s.others...) }
 
 // addresses returns those of the other members for clients.
 func (s *server) addresses() (all []string) {

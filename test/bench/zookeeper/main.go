@@ -1,0 +1,97 @@
+// Command zookeeper plays the users of ZooKeeper; see package driver. It has a module of its own, so that kvorum does not depend
+// on ZooKeeper's client.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"github.com/kvorum/kvorum/test/bench/internal/users/driver"
+)
+
+const anyVersion = -1
+
+var public = zk.WorldACL(zk.PermAll)
+
+func main() { driver.Main(connect) }
+
+type user struct {
+	conn  *zk.Conn
+	path  string
+	value []byte
+}
+
+func connect(d driver.User) (func() error, func(), error) {
+	member := strings.TrimPrefix(d.Endpoints[0], "http://")
+	conn, _, err := zk.Connect([]string{member}, 40*time.Second, zk.WithLogInfo(false))
+	if err != nil {
+		return nil, nil, err
+	}
+	u := user{conn, "/" + d.Name, d.Value}
+	do := map[string]func() error{
+		driver.Put: u.put, driver.Get: u.get, driver.Lock: u.lock, driver.Contend: u.lock, driver.Enqueue: u.enqueue, driver.Job: u.job,
+	}[d.Operation]
+	if do == nil {
+		return nil, nil, fmt.Errorf("unknown operation %q", d.Operation)
+	}
+	_, err = conn.Create(u.path, u.value, zk.FlagPersistent, public)
+	if errors.Is(err, zk.ErrNodeExists) {
+		err = nil
+	}
+	return do, conn.Close, err
+}
+
+func (u user) put() error {
+	_, err := u.conn.Set(u.path, u.value, anyVersion)
+	return err
+}
+
+// get catches up with the leader first, as the reads of the other stores do.
+func (u user) get() error {
+	_, err := u.conn.Sync(u.path)
+	if err == nil {
+		_, _, err = u.conn.Get(u.path)
+	}
+	return err
+}
+
+func (u user) lock() error {
+	mutex := zk.NewLock(u.conn, u.path, public)
+	if err := mutex.Lock(); err != nil {
+		return err
+	}
+	return mutex.Unlock()
+}
+
+func (u user) enqueue() error {
+	_, err := u.conn.Create(u.path+"/job-", u.value, zk.FlagSequence, public)
+	return err
+}
+
+// job adds a job and removes the oldest one. All users add first, so none finds the queue empty.
+func (u user) job() error {
+	if err := u.enqueue(); err != nil {
+		return err
+	}
+	for {
+		names, _, err := u.conn.Children(u.path)
+		if err != nil {
+			return err
+		}
+		slices.Sort(names)
+		for _, name := range names {
+			_, _, err := u.conn.Get(u.path + "/" + name)
+			if err == nil {
+				err = u.conn.Delete(u.path+"/"+name, anyVersion)
+			}
+			if !errors.Is(err, zk.ErrNoNode) { // otherwise another user was faster
+				return err
+			}
+		}
+	}
+}
