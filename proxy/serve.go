@@ -87,6 +87,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 		return err
 	}
 	registerHealth(server, up, clients)
+	inside.CallDirectly(server)
 
 	g, failed := errgroup.WithContext(context.WithoutCancel(ctx))
 	upCtx, stopUpstream := context.WithCancel(failed)

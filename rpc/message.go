@@ -27,9 +27,13 @@ func putLength(b []byte, length int) { binary.BigEndian.PutUint32(b[1:], uint32(
 func (s *stream) checkPrefix(b []byte) (length int, err error) {
 	n := messageLength(b)
 	if uint64(n) > uint64(s.c.options.ReceiveBytesMax) {
-		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", n, s.c.options.ReceiveBytesMax)
+		return 0, errMessageSize(n, s.c.options.ReceiveBytesMax)
 	}
 	return n, nil
+}
+
+func errMessageSize(size, limit int) error {
+	return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, limit)
 }
 
 var (

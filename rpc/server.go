@@ -167,7 +167,7 @@ type Server struct {
 	// these few may grow at the same time.
 	decompressBuffers chan *bytes.Buffer
 
-	running sync.WaitGroup // connections and Serve
+	running sync.WaitGroup // connections, direct calls and Serve
 
 	mu struct {
 		sync.Mutex
@@ -175,6 +175,7 @@ type Server struct {
 		draining  bool
 		listeners map[net.Listener]struct{}
 		conns     map[*conn]struct{}
+		direct    map[*directCall]struct{}
 	}
 }
 
@@ -199,6 +200,7 @@ func New(o Options) *Server {
 	}
 	s.mu.listeners = map[net.Listener]struct{}{}
 	s.mu.conns = map[*conn]struct{}{}
+	s.mu.direct = map[*directCall]struct{}{}
 	return s
 }
 
@@ -334,6 +336,11 @@ func (s *Server) GracefulStop() { s.stop(func(c *conn) { c.shutdown("graceful_st
 func (s *Server) HasCall(matches func(method string, responding bool) bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for call := range s.mu.direct {
+		if call.Err() == nil && matches(call.path, false) {
+			return true
+		}
+	}
 	for c := range s.mu.conns {
 		if c.hasCall(matches) {
 			return true
@@ -354,7 +361,10 @@ func (c *conn) hasCall(matches func(method string, responding bool) bool) bool {
 }
 
 // Stop cancels all calls, closes all connections, and waits for the handlers.
-func (s *Server) Stop() { s.stop(func(c *conn) { c.abort() }) }
+func (s *Server) Stop() {
+	s.abortDirect()
+	s.stop(func(c *conn) { c.abort() })
+}
 
 func (s *Server) stop(end func(*conn)) {
 	s.mu.Lock()

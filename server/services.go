@@ -50,6 +50,7 @@ func (s *Server) newServices() (*services, error) {
 	}
 	grpc := rpc.New(options)
 	a.Register(grpc)
+	conn.CallDirectly(grpc)
 	v := &services{grpc: grpc, grpcListeners: []net.Listener{l.clients.Matching(), s.Pipe}, gateway: conn, http: []*httpServer{s.peerHTTP}}
 
 	l.started.Store(true)

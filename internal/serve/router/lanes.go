@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -18,26 +20,42 @@ import (
 // connection, idle watches or unread responses would therefore cost lock holders their renewals. Lanes has one
 // connection for each kind of call. However much the others hold, a share remains for each.
 type Lanes struct {
-	ordinary *grpc.ClientConn
-	waiting  *grpc.ClientConn // for watches
-	urgent   *grpc.ClientConn // for the calls of coord.WithReserve
+	pipes  [laneCount]*grpc.ClientConn
+	opened [laneCount]sync.Once
+	direct atomic.Pointer[[laneCount]grpc.ClientConnInterface] // nil until CallDirectly
 }
 
+const (
+	ordinaryLane = iota
+	waitingLane  // for watches
+	urgentLane   // for the calls of coord.WithReserve
+	laneCount
+)
+
 // ConnectLanes connects to the server behind a pipe. The caller must call Close.
-func ConnectLanes(pipe rpc.Pipe) (*Lanes, error) {
+func ConnectLanes(pipe rpc.Pipe) (_ *Lanes, err error) {
 	l := new(Lanes)
-	for _, conn := range []**grpc.ClientConn{&l.ordinary, &l.waiting, &l.urgent} {
-		var err error
-		if *conn, err = pipe.Connect(); err != nil {
+	for i := range l.pipes {
+		if l.pipes[i], err = pipe.Connect(); err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
 	}
 	return l, nil
 }
 
+// CallDirectly lets unary calls bypass the pipe; see rpc.Server.Direct. It is a separate step because the server needs its HTTP
+// handler, and so the Lanes, to be created.
+func (l *Lanes) CallDirectly(server *rpc.Server) {
+	var direct [laneCount]grpc.ClientConnInterface
+	for i, pipe := range l.pipes {
+		direct[i] = server.Direct(pipe)
+	}
+	l.direct.Store(&direct)
+}
+
 // Close closes all connections.
 func (l *Lanes) Close() (err error) {
-	for _, conn := range []*grpc.ClientConn{l.ordinary, l.waiting, l.urgent} {
+	for _, conn := range l.pipes {
 		if conn != nil {
 			err = errors.Join(err, conn.Close())
 		}
@@ -45,28 +63,36 @@ func (l *Lanes) Close() (err error) {
 	return err
 }
 
-func (l *Lanes) laneOf(method string, options []grpc.CallOption) *grpc.ClientConn {
+// laneOf returns the connection for a call, and the options that remain for that connection.
+func (l *Lanes) laneOf(method string, options []grpc.CallOption) (grpc.ClientConnInterface, []grpc.CallOption) {
 	isUrgent := func(o grpc.CallOption) bool {
 		_, ok := o.(coord.Urgent)
 		return ok
 	}
+	lane := ordinaryLane
 	switch {
 	case slices.ContainsFunc(options, isUrgent):
-		return l.urgent
+		lane, options = urgentLane, slices.DeleteFunc(slices.Clone(options), isUrgent)
 	case method == pb.Watch_Watch_FullMethodName:
-		return l.waiting
+		lane = waitingLane
 	}
-	return l.ordinary
+	l.opened[lane].Do(l.pipes[lane].Connect) // also for a direct call, so that a lane in use has a constant footprint
+	if direct := l.direct.Load(); direct != nil {
+		return direct[lane], options
+	}
+	return l.pipes[lane], options
 }
 
 // Invoke implements grpc.ClientConnInterface.
 func (l *Lanes) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	return l.laneOf(method, o).Invoke(ctx, method, in, out, o...)
+	lane, o := l.laneOf(method, o)
+	return lane.Invoke(ctx, method, in, out, o...)
 }
 
 // NewStream implements grpc.ClientConnInterface.
 func (l *Lanes) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	return l.laneOf(method, o).NewStream(ctx, desc, method, o...)
+	lane, o := l.laneOf(method, o)
+	return lane.NewStream(ctx, desc, method, o...)
 }

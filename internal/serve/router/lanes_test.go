@@ -83,3 +83,32 @@ func TestLanes_KeepAReserveForUrgentRoutes(t *testing.T) {
 		}
 	}
 }
+
+type fixedKV struct{ pb.UnimplementedKVServer }
+
+func (fixedKV) Put(context.Context, *pb.PutRequest) (*pb.PutResponse, error) {
+	return &pb.PutResponse{}, nil
+}
+
+func TestLanes_UnaryCallsOfRoutesNeedNoPipe(t *testing.T) {
+	pipe, server := rpc.NewPipe(), rpc.New(rpc.Options{})
+	pipe.Close()
+	pb.RegisterKVServer(server, fixedKV{})
+	defer server.Stop()
+	lanes, err := ConnectLanes(pipe)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lanes.Close()
+	lanes.CallDirectly(server)
+
+	put := func(r *coord.Request) (any, error) { return r.Once().Put(r.Context(), &pb.PutRequest{}) }
+	for _, urgent := range []bool{false, true} {
+		handler := Router{Conn: lanes, Routes: []coord.Route{{Pattern: "PUT /key", Serve: put, Urgent: urgent}}}.Handler()
+		w := httptest.NewRecorder()
+		handler.ServeHTTP(w, httptest.NewRequest(http.MethodPut, "/key", nil))
+		if w.Code != http.StatusOK {
+			t.Errorf("urgent %v: %d %s", urgent, w.Code, w.Body)
+		}
+	}
+}
