@@ -22,16 +22,24 @@ var _ backend.Scrubber = (*Member)(nil)
 
 // Propose returns the outcome of a command once it is committed and applied here.
 func (m *Member) Propose(ctx context.Context, command []byte) (state.Outcome, error) {
-	if m.o.Tracer != nil && m.machine.View().SupportsTrace() {
-		if span := tracing.EncodeSpan(ctx); span != nil {
-			note, err := state.Command{Kind: state.Trace, Encoded: span}.Append(nil)
-			if err != nil {
-				return state.Outcome{}, err
-			}
-			return m.replica.Propose(ctx, command, note)
-		}
+	notes, err := m.traceNotes(ctx)
+	if err != nil {
+		return state.Outcome{}, err
 	}
-	return m.replica.Propose(ctx, command)
+	return m.replica.Propose(ctx, command, notes...)
+}
+
+// traceNotes returns the command that carries the span of a sampled call to the other members, or none.
+func (m *Member) traceNotes(ctx context.Context) ([][]byte, error) {
+	if m.o.Tracer == nil || !m.machine.View().SupportsTrace() {
+		return nil, nil
+	}
+	span := tracing.EncodeSpan(ctx)
+	if span == nil {
+		return nil, nil
+	}
+	note, err := state.Command{Kind: state.Trace, Encoded: span}.Append(nil)
+	return [][]byte{note}, err
 }
 
 // ProposeAll proposes the commands of a batch. It does not block.

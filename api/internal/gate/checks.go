@@ -28,6 +28,9 @@ type Write struct {
 	client  *Client // nil until a check needs it
 	mayWait bool
 
+	prelude   *prelude // nil: none
+	isPrelude bool
+
 	view     *state.View // the view on which estimate is based
 	estimate state.Estimate
 	work     int64 // see workMax
@@ -105,7 +108,7 @@ func (ws *Writes) release(w *Write) {
 
 // reject returns the error of a write that exceeds a limit. Only the last attempt is reported.
 func (ws *Writes) reject(w *Write, exceeded *limit) error {
-	if !w.mayWait {
+	if !w.mayWait || w.isPrelude {
 		return exceeded.fault
 	}
 	return ws.limiter.reject(exceeded)
@@ -158,6 +161,9 @@ func (ws *Writes) checkCost(w *Write) error {
 func (ws *Writes) awaitTurn(ctx context.Context, w *Write) error {
 	if class := w.command.Kind.Class(); class != state.ChangesKeys && class != state.ChangesLeases {
 		return nil
+	}
+	if w.isPrelude {
+		return nil // it would wait for its own write
 	}
 	if !w.mayWait {
 		if !w.client.hasTurn(writing, w.weight, w.began) {

@@ -136,6 +136,9 @@ func (r *RequestIDs) identify(ctx context.Context, w *Write) error {
 	if w.began.Sub(past.at) > pastAgeMax {
 		since.Offset = min(since.Offset, past.start)
 	}
+	if w.isPrelude {
+		id += preludeIDSuffix
+	}
 	w.command.Identify(id, w.sent, since)
 	return nil
 }

@@ -70,9 +70,15 @@ func (ws *Writes) Propose(ctx context.Context, kind state.Kind, request proto.Me
 // encoded request of the call.
 func (ws *Writes) ProposeOnce(ctx context.Context, kind state.Kind, request proto.Message, sent []byte) (state.Outcome, error) {
 	ws.auth.stampDeletions(request)
+	w := ws.newWrite(kind, request, sent)
+	return ws.propose(ctx, &w)
+}
+
+// newWrite returns a write with its estimate.
+func (ws *Writes) newWrite(kind state.Kind, request proto.Message, sent []byte) Write {
 	w := Write{command: state.Command{Kind: kind, Request: request}, size: proto.Size(request), sent: sent, began: time.Now()}
 	ws.estimate(&w)
-	return ws.propose(ctx, &w)
+	return w
 }
 
 // propose admits a write that has its estimate, waits wherever that is necessary, and proposes it.
@@ -103,6 +109,11 @@ func (ws *Writes) send(ctx context.Context, w *Write) (state.Outcome, error) {
 	if w.waited || w.held.work > 0 || w.held.memory != nil {
 		// It counts until it is applied. Otherwise a client that cancels could fill the log.
 		ctx = context.WithoutCancel(ctx)
+	}
+	if p := w.prelude; p != nil && !w.full {
+		w.prelude = nil // a second call repeats a write that was applied
+		out, err := ws.sendAfter(ctx, p, command)
+		return out, ws.limiter.fromBackend(err)
 	}
 	out, err := ws.backend.Propose(ctx, command)
 	return out, ws.limiter.fromBackend(err)

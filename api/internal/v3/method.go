@@ -80,6 +80,8 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if m.needs != nil {
 		need, blocks = m.needs(r)
 	}
+	grant := m.requestedLease(ctx, r)
+	blocks = blocks || grant != nil
 	client := m.gate.Clients.Of(ctx)
 	client.Competes(began)
 	var write gate.Write
@@ -113,6 +115,8 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	var response proto.Message
 	switch {
 	case err != nil:
+	case grant != nil:
+		out, response, err = m.respondWithLease(ctx, grant, r, in, out)
 	case mayBlock || need == nothing:
 		out, response, err = m.respond(ctx, began, need, r, in, out)
 	case need == barrier:

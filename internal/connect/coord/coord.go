@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/format/txnlease"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -59,6 +60,8 @@ type Store struct {
 	KV    pb.KVClient
 	Lease pb.LeaseClient
 	Watch pb.WatchClient
+
+	TxnLeases *txnlease.Support // nil for a store that lasts for one request
 
 	// User is equal for the requests that claim the same user, whatever their credentials are. Only the store verifies the claim,
 	// so it serves for accounting alone. It is empty for a store that belongs to no request, and as secret as Request.Caller.

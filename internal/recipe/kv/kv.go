@@ -4,6 +4,7 @@ package kv
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -115,6 +116,15 @@ const awaitMax = 5 * time.Second
 func Await(
 	ctx context.Context, s coord.Store, after int64, wanted func(*mvccpb.Event) bool, watches ...*pb.WatchCreateRequest,
 ) {
+	AwaitResponse(ctx, s, after, func(r *pb.WatchResponse) bool {
+		return slices.ContainsFunc(r.Events, func(e *mvccpb.Event) bool { return wanted == nil || wanted(e) })
+	}, watches...)
+}
+
+// AwaitResponse is Await with a condition on each response that has events. A revision may be split into fragments.
+func AwaitResponse(
+	ctx context.Context, s coord.Store, after int64, wanted func(*pb.WatchResponse) bool, watches ...*pb.WatchCreateRequest,
+) {
 	ctx, cancel := context.WithTimeout(ctx, awaitMax)
 	defer cancel()
 	watching, endWatches := context.WithCancel(ctx)
@@ -132,10 +142,8 @@ func Await(
 		if r, err = stream.Recv(); r.GetCanceled() {
 			break
 		}
-		for _, e := range r.GetEvents() {
-			if wanted == nil || wanted(e) {
-				return
-			}
+		if len(r.GetEvents()) > 0 && wanted(r) {
+			return
 		}
 	}
 	endWatches() // the others would count against the quota during the pause

@@ -3,8 +3,6 @@ package lock
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -102,6 +100,11 @@ type contender struct {
 
 	patient      coord.Store // like store, but a call may take the whole TTL
 	failingSince time.Time   // of the calls of look; zero after a success
+
+	// older has up to olderMax keys that preceded the entry at grant.Revision, newest first. informed means that a response or an
+	// event has just provided them, so that ahead need not read.
+	older    []*mvccpb.KeyValue
+	informed bool
 }
 
 // Acquire waits for a lock, and renews its lease meanwhile. Afterwards that is up to the caller; see Hold.
@@ -114,7 +117,9 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 	}
 	r.Client.Since = time.Now().UTC().Truncate(time.Millisecond)
 	c := &contender{Request: r, store: s, grant: Grant{Name: r.Name}}
-	if err := c.grantLease(ctx); err != nil {
+	if err := c.begin(ctx); errors.Is(err, ErrLost) {
+		return Grant{}, ErrDropped
+	} else if err != nil {
 		return Grant{}, err
 	}
 	c.store, c.patient = s.WithCallTimeout(c.callTimeout()), s.WithCallTimeout(min(r.Timeout, c.grant.TTL))
@@ -140,27 +145,8 @@ func revoke(ctx context.Context, s coord.Store, lease int64, timeout time.Durati
 	return err
 }
 
-func (c *contender) grantLease(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	g := &c.grant
-	if c.Ticket != "" {
-		sum := sha256.Sum256(fmt.Appendf(nil, "%q%s", c.Name, c.Ticket))
-		g.Lease = int64(binary.BigEndian.Uint64(sum[:])>>1 | 1)
-	}
-	g.Renewed = time.Now()
-	r, err := c.store.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: g.Lease, TTL: kv.Seconds(c.TTL)})
-	switch {
-	case err == nil:
-		g.Lease, g.TTL = r.ID, time.Duration(r.TTL)*time.Second
-	case c.Ticket != "" && coord.Is(err, rpctypes.ErrLeaseExist):
-		err = c.renew(ctx)
-	}
-	g.Key = keyOf(c.Name, g.Lease)
-	return err
-}
-
 func (c *contender) renew(ctx context.Context) error {
+	c.informed = false // what it knows is as old as the last renewal
 	sent := time.Now()
 	ttl, err := kv.KeepAlive(ctx, c.store, c.grant.Lease)
 	if err != nil {
@@ -173,38 +159,12 @@ func (c *contender) renew(ctx context.Context) error {
 	return nil
 }
 
-// enter creates the entry unless it exists, so it can be repeated after a timeout.
-func (c *contender) enter(ctx context.Context) error {
-	g := &c.grant
-	client, _ := json.Marshal(c.Client)
-	txn := kv.If(kv.Created(g.Key, 0),
-		kv.Put(g.Key, []byte(c.Value), g.Lease), kv.Put(ClientPrefix+g.Key, client, g.Lease))
-	txn.Failure = []kv.Op{kv.Get(g.Key)}
-	r, err := c.store.KV.Txn(ctx, txn)
-	if coord.Is(err, rpctypes.ErrPermissionDenied) {
-		txn.Success = txn.Success[:1]
-		r, err = c.store.KV.Txn(ctx, txn)
-	}
-	switch {
-	case coord.Is(err, rpctypes.ErrLeaseNotFound):
-		return ErrLost
-	case err != nil:
-		return err
-	case r.Succeeded:
-		g.Token = r.Header.Revision
-		return nil
-	}
-	own := kv.First(r.Responses[0].GetResponseRange())
-	if string(own.Value) != c.Value {
-		return coord.Invalid("ticket", "is in use with another value or limit")
-	}
-	g.Token = own.CreateRevision
-	return nil
-}
+// olderMax is the number of older keys that a contender reads. A shorter result shows that it knows all of them.
+func (c *contender) olderMax() int { return c.Limit + 1 }
 
-// ahead returns older keys of which at least one must be deleted before the entry can hold, or nil if it holds.
-func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
-	older := byAge(c.Name, pb.RangeRequest_DESCEND, c.Limit)
+// readOlder confirms that the entry exists, and reads the keys before it.
+func (c *contender) readOlder(ctx context.Context) error {
+	older := byAge(c.Name, pb.RangeRequest_DESCEND, c.olderMax())
 	older.MaxCreateRevision = c.grant.Token - 1
 	store := c.store
 	if !c.failingSince.IsZero() { // the store may be slow rather than hung
@@ -212,21 +172,33 @@ func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	}
 	r, revision, err := kv.Read(ctx, store, kv.Get(c.grant.Key), kv.Range(older))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if kv.First(r[0]).GetCreateRevision() != c.grant.Token {
-		return nil, ErrLost
+		return ErrLost
 	}
-	c.grant.Revision = revision
-	for _, pair := range r[1].Kvs {
+	c.older, c.grant.Revision = r[1].Kvs, revision
+	return nil
+}
+
+// ahead returns older keys of which at least one must be deleted before the entry can hold, or nil if it holds.
+func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
+	if !c.informed {
+		if err := c.readOlder(ctx); err != nil {
+			return nil, err
+		}
+	}
+	c.informed = false
+	nearest := c.older[:min(len(c.older), c.Limit)]
+	for _, pair := range nearest {
 		if limitOf(pair) != c.Limit && !isForeign(c.Name, pair) {
 			return []*mvccpb.KeyValue{pair}, c.checkLimit(ctx) // LK2
 		}
 	}
-	if len(r[1].Kvs) < c.Limit {
+	if len(nearest) < c.Limit {
 		return nil, nil // LK1
 	}
-	return r[1].Kvs, nil
+	return nearest, nil
 }
 
 // checkLimit rejects a limit other than that of the oldest entry.
@@ -243,7 +215,7 @@ func (c *contender) checkLimit(ctx context.Context) error {
 }
 
 // fresh is the age up to which a renewal is not repeated. A new holder loses at most that much of its TTL.
-const fresh = 100 * time.Millisecond
+func (c *contender) fresh() time.Duration { return min(c.grant.TTL/20, 500*time.Millisecond) }
 
 // callTimeout limits each call of a waiter. A timeout for a whole step would let a slow client renew its entry indefinitely,
 // without seeing that it holds the lock.
@@ -260,7 +232,7 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 	if !c.failingSince.IsZero() && time.Since(c.failingSince) > c.grant.TTL {
 		_, err = c.look(ctx)
 	}
-	if err == nil && time.Since(c.grant.Renewed) > fresh {
+	if err == nil && time.Since(c.grant.Renewed) > c.fresh() {
 		err = c.renew(ctx)
 	}
 	if err != nil {
@@ -340,6 +312,10 @@ func (c *contender) busy(ctx context.Context) error {
 func (c *contender) awaitDeletion(ctx context.Context, ahead []*mvccpb.KeyValue, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	if len(c.older) < c.olderMax() {
+		c.followDeletions(ctx)
+		return
+	}
 	if len(ahead) == 1 {
 		kv.Await(ctx, c.store, c.grant.Revision, nil, kv.Deletion(c.grant.Key), kv.Deletion(string(ahead[0].Key)))
 		return
@@ -350,4 +326,26 @@ func (c *contender) awaitDeletion(ctx context.Context, ahead []*mvccpb.KeyValue,
 	}
 	wanted := func(e *mvccpb.Event) bool { return keys[string(e.Kv.Key)] }
 	kv.Await(ctx, c.store, c.grant.Revision, wanted, kv.Changes(c.Name+"/", pb.WatchCreateRequest_NOPUT))
+}
+
+// followDeletions is awaitDeletion for a waiter that knows all older keys. No key can become older, so the deletions alone show
+// when it holds. They must come from one watcher, in whole revisions: otherwise the waiter could see the deletion of its
+// predecessor, but miss an earlier or simultaneous one of its own entry.
+func (c *contender) followDeletions(ctx context.Context) {
+	deleted := map[string]bool{}
+	isDeleted := func(pair *mvccpb.KeyValue) bool { return deleted[string(pair.Key)] }
+	revision := c.grant.Revision
+	kv.AwaitResponse(ctx, c.store, revision, func(r *pb.WatchResponse) bool {
+		for _, e := range r.Events {
+			deleted[string(e.Kv.Key)], revision = true, e.Kv.ModRevision
+		}
+		if deleted[c.grant.Key] {
+			return true
+		}
+		if r.Fragment || !slices.ContainsFunc(c.older, isDeleted) {
+			return false
+		}
+		c.older, c.informed, c.grant.Revision = slices.DeleteFunc(c.older, isDeleted), true, revision
+		return true
+	}, kv.Changes(c.Name+"/", pb.WatchCreateRequest_NOPUT))
 }

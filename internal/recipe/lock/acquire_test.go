@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"strings"
@@ -22,10 +23,10 @@ import (
 func TestAcquire_UsesTheLayoutOfEtcd(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
 		g, err := Acquire(t.Context(), s.Store, Request{Name: "a/b", TTL: 1500 * time.Millisecond})
-		if err != nil || g.Key != "a/b/1" || g.Lease != 1 || g.TTL != 2*time.Second {
+		if err != nil || g.Key != fmt.Sprintf("a/b/%x", g.Lease) || g.TTL != 2*time.Second {
 			t.Fatalf("%+v, %v", g, err)
 		}
-		wantKeys(t, s, "a/b/1", "/kvorum/locks/a/b/1")
+		wantKeys(t, s, g.Key, "/kvorum/locks/"+g.Key)
 		r, err := s.KV.Range(t.Context(), &pb.RangeRequest{Key: []byte(g.Key)})
 		if pair := kv.First(r); err != nil || pair.CreateRevision != g.Token || len(pair.Value) != 0 {
 			t.Errorf("the entry is %v, the token %d: %v", pair, g.Token, err)
@@ -87,7 +88,7 @@ func TestAcquire_FollowsADeadHolderAfterItsTTL(t *testing.T) {
 			t.Fatal("the waiter holds before the TTL has ended")
 		}
 		time.Sleep(time.Millisecond)
-		if !w.holds() || time.Since(w.Renewed) > fresh {
+		if !w.holds() || time.Since(w.Renewed) > 100*time.Millisecond {
 			t.Fatal("the waiter does not hold with a fresh lease")
 		}
 	})
@@ -168,7 +169,7 @@ func TestAcquire_NeedsNoPermissionForTheDescription(t *testing.T) {
 		})
 		g := acquire(t, restricted, Request{Name: "l", Client: Client{Owner: "me"}})
 		wantKeys(t, s, g.Key)
-		if l := get(t, restricted, "l"); len(l.Holders) != 1 || l.Holders[0].String() != "lease 1" {
+		if l := get(t, restricted, "l"); len(l.Holders) != 1 || l.Holders[0].String() != fmt.Sprintf("lease %x", g.Lease) {
 			t.Errorf("%+v", l)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/view"
@@ -59,8 +60,14 @@ func (h *Held) renew(ctx context.Context) error {
 	return err
 }
 
+// watchDelay is the time after which a holder begins to watch its entry. A lock that is released sooner costs no read and no watch.
+const watchDelay = 50 * time.Millisecond
+
 // watch returns when the entry is gone, or when ctx ends.
 func (h *Held) watch(ctx context.Context) {
+	if !pause.For(ctx, watchDelay) {
+		return
+	}
 	_ = view.Follow(ctx, h.store, view.Options{
 		Key: h.Key, Timeout: callTimeout,
 		Failed: func(error) error { return nil }, // renewals decide whether an outage ends the tenure

@@ -7,6 +7,7 @@ import (
 	"context"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,12 +15,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/txnlease"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -29,6 +32,8 @@ const txnOpsMax = 128
 // Store is one store. Its embedded client is never intercepted.
 type Store struct {
 	coord.Store
+
+	OmitsGrants bool // it ignores txnlease.Header, as etcd does
 
 	t       testing.TB
 	machine *state.Machine
@@ -129,15 +134,31 @@ func (c conn) Invoke(ctx context.Context, method string, in, out any, _ ...grpc.
 		if ctx.Err() != nil {
 			return status.FromContextError(ctx.Err()).Err()
 		}
+		granted := c.store.grantRequested(ctx, in)
 		response, err := c.store.serve(in)
 		if f := fault.Of(err); f != nil {
 			return status.Error(codes.Code(f.Code), f.Text)
 		}
 		if err == nil {
 			proto.Merge(out.(proto.Message), response)
+			out.(proto.Message).ProtoReflect().SetUnknown(granted)
 		}
 		return err
 	}})
+}
+
+// grantRequested grants the lease that a transaction requests, and returns the field for its response, or nil.
+func (s *Store) grantRequested(ctx context.Context, request any) []byte {
+	txn, _ := request.(*pb.TxnRequest)
+	headers, _ := metadata.FromOutgoingContext(ctx)
+	grant := txnlease.Requested(txn, strings.Join(headers[txnlease.Header], ""))
+	if grant == nil || s.OmitsGrants {
+		return nil
+	}
+	if _, err := s.serve(grant); err != nil {
+		return nil
+	}
+	return txnlease.AppendTTL(nil, grant.TTL)
 }
 
 func (s *Store) serve(request any) (proto.Message, error) {
