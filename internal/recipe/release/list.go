@@ -154,9 +154,9 @@ func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Differe
 	switch {
 	case from <= 0 || to <= 0: // one side is not a release
 	case from < to:
-		err = f.addWrites(ctx, all, l, from, to, before, after)
+		err = f.addWrites(ctx, all, l, from, to, without, before, after)
 	default:
-		err = f.addWrites(ctx, all, l, to, from, after, before)
+		err = f.addWrites(ctx, all, l, to, from, without, after, before)
 	}
 	if err != nil {
 		return nil, err

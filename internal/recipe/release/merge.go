@@ -197,10 +197,12 @@ func (m merger) isEdit(c plan.Change) (bool, error) {
 		return true, nil
 	case m.proposes(c, m.base.values[name]):
 		return false, nil
-	case !m.base.uncertain.Contain(name), stored == m.base.values[name]:
+	case !m.base.uncertain.Contain(name):
 		return true, nil
 	case m.proposes(c, m.listed[name]): // the document has agreed with the store at the current release
 		return false, nil
+	case stored == m.base.values[name]: // the subfolder has not changed the key, or has rolled that back
+		return true, nil
 	}
 	return false, &MergeError{c.Key}
 }
@@ -248,10 +250,50 @@ func (f Folder) loadWrites(ctx context.Context, all blobs, r record) (replaced, 
 	return replaced, written, err
 }
 
+// loadEarlyWrites returns the values before and after the releases since older, up to newer, for the keys that they have changed
+// in subfolders that had no releases yet. Those keys were part of their content, so no mergeRecord lists them.
+func (f Folder) loadEarlyWrites(ctx context.Context, all blobs, l log, older, newer int64, subfolders plan.Subfolders) (before, after manifest, _ error) {
+	before, after = manifest{}, manifest{}
+	for r := l.records[newer]; r.Number > older && r.Previous < r.Number; r = l.records[r.Previous] {
+		previous, isRetained := l.records[r.Previous]
+		without := r.leftOut(previous.leftOut(nil))
+		if !isRetained || len(slices.DeleteFunc(slices.Clone(subfolders), without.Contain)) == 0 {
+			continue
+		}
+		replaced, err := f.loadContent(ctx, all, previous, without)
+		if err != nil {
+			return nil, nil, err
+		}
+		written, err := f.loadContent(ctx, all, r, without)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, name := range differing(replaced, written) {
+			if !subfolders.Contain(name) {
+				continue
+			}
+			if _, hasNewer := after[name]; !hasNewer {
+				after[name] = written[name]
+			}
+			before[name] = replaced[name]
+		}
+	}
+	return before, after, nil
+}
+
 // addWrites adds to the contents of two releases what the newer one and its predecessors since the older one have written
 // in subfolders.
-func (f Folder) addWrites(ctx context.Context, all blobs, l log, older, newer int64, before, after manifest) error {
+func (f Folder) addWrites(ctx context.Context, all blobs, l log, older, newer int64, subfolders plan.Subfolders, before, after manifest) error {
 	seen, next := map[string]bool{}, newer
+	addOlder := func(replaced, written manifest) {
+		for name, value := range replaced {
+			before.set(name, value)
+			if !seen[name] {
+				after.set(name, written[name])
+			}
+			seen[name] = true
+		}
+	}
 	for _, number := range l.numbers() {
 		if number != next || number <= older {
 			continue
@@ -261,15 +303,11 @@ func (f Folder) addWrites(ctx context.Context, all blobs, l log, older, newer in
 		if err != nil {
 			return err
 		}
-		for name, value := range replaced {
-			before.set(name, value)
-			if !seen[name] {
-				after.set(name, written[name])
-			}
-			seen[name] = true
-		}
+		addOlder(replaced, written)
 	}
-	return nil
+	replaced, written, err := f.loadEarlyWrites(ctx, all, l, older, newer, subfolders)
+	addOlder(replaced, written)
+	return err
 }
 
 // undoMerges returns the changes in subfolders that belong to a rollback to a release: it undoes what later releases have written
@@ -295,9 +333,26 @@ func (f Folder) undoMerges(ctx context.Context, b baseline, to int64) (manifest,
 			}
 		}
 	}
+	if err := f.undoEarlyWrites(ctx, b, to, content); err != nil {
+		return nil, err
+	}
 	changes := manifest{}
 	for _, name := range differing(b.foreign, content) {
 		changes[name] = content[name]
 	}
 	return changes, nil
+}
+
+// undoEarlyWrites undoes the result of loadEarlyWrites in the content of the subfolders. Those keys are part of the release to
+// which the folder returns, so it fails if it could restore one only by undoing a later change of its subfolder.
+func (f Folder) undoEarlyWrites(ctx context.Context, b baseline, to int64, content manifest) error {
+	before, after, err := f.loadEarlyWrites(ctx, b.blobs, b.log, to, b.Current, b.subfolders)
+	for _, name := range differing(before, after) {
+		if content[name] != after[name] && content[name] != before[name] {
+			return conflictf("the key %.200q has changed since release %d, and its subfolder, which now has releases of its own, "+
+				"has changed it again: roll the subfolder back first, or apply the earlier values of the other keys", f.Prefix+name, to)
+		}
+		content.set(name, before[name])
+	}
+	return err
 }
