@@ -13,8 +13,12 @@ type attempt struct {
 	Machines []string `json:"machines,omitempty"` // the suspects; none once the release is promoted
 
 	// Excused are the suspects that are not known to have reported an error, hung or crashed. A repetition prefers them
-	// too, but replaces those that have left.
+	// too, but replaces one that has left.
 	Excused []string `json:"excused,omitempty"`
+
+	// Departed says that a machine of a first stage has left, in this attempt or before it. A program may also exit in order
+	// because of the changes, so later attempts excuse nobody.
+	Departed bool `json:"departed,omitempty"`
 }
 
 const (
@@ -32,8 +36,30 @@ func (a *attempt) suspect(names []string) {
 	a.Machines = all[:min(len(all), suspectsMax)]
 }
 
-// excuseAllBut excuses the suspects, except for those against which there is evidence.
-func (a *attempt) excuseAllBut(blamed []string) { a.Excused = except(a.Machines, blamed) }
+// begin sets the suspects of an attempt that follows another one, which may be zero, and has a first stage.
+func (a *attempt) begin(last attempt, first []string) {
+	if len(except(first, last.Machines)) == 0 { // it replaces none of the earlier ones
+		a.Machines = slices.Clone(last.Machines)
+	}
+	a.Departed = last.Departed || len(except(last.Excused, slices.Concat(first, a.Machines))) > 0
+	a.suspect(first)
+	if !a.Departed {
+		a.Excused = except(a.Machines, last.blamed())
+	}
+}
+
+// fail makes suspects of the machines that have failed. Those of the first stage remain suspects only if it has failed.
+func (a *attempt) fail(p Progress) {
+	culprits := p.culprits()
+	if len(culprits) > 0 && p.Stage > 1 {
+		a.Machines = nil
+	}
+	a.suspect(culprits)
+	a.Excused = slices.DeleteFunc(except(a.Excused, culprits), func(name string) bool { return !slices.Contains(a.Machines, name) })
+	if p.Stage == 1 && slices.ContainsFunc(p.Machines, func(m MachineState) bool { return m.left }) {
+		a.Departed = true
+	}
+}
 
 func (a attempt) blamed() []string { return except(a.Machines, a.Excused) }
 

@@ -38,11 +38,11 @@
 //	RO5: only the process that owns a report takes a candidate.
 //	RO6: a stage passes only if, for each selected target, one process has confirmed the candidate before and after the
 //	     whole observation. After the first stage, a Tolerance exempts some machines that were absent.
-//	RO7: changes that have just failed are tried again on the same machines first. Only a machine that has left
-//	     without a known failure is replaced.
+//	RO7: changes that have just failed are tried again on the same machines first. All retries together replace at
+//	     most one machine, and only if it has left without a known failure.
 //	RO8: a machine counts as recovered only by a report that it has made without the candidate.
 //	RO9: in a subfolder that has releases of its own, a release writes only the edits of its document, and a rollback
-//	     undoes only those (merge.go).
+//	     undoes only those, and what was released before the subfolder had releases (merge.go).
 //	RO10: a manual stage passes only by an approval of that stage of that rollout, and a round that follows it.
 //
 // docs/decisions/0031-releases.md derives the times.

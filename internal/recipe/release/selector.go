@@ -96,16 +96,21 @@ func (sel selector) rank(name string, p prospect) int {
 }
 
 // missingSuspect returns a suspect that another machine replaces in the first stage, or "". An operator who has drained
-// a suspect has given it up. An excused one may be replaced once it has left, but not while it is silent: it may have crashed.
+// a suspect has given it up. One excused suspect may be replaced once it has left, but not while it is silent: it may have crashed.
 func (sel selector) missingSuspect(first []string, all []machines.Machine) string {
 	if !slices.ContainsFunc(first, func(name string) bool { return !slices.Contains(sel.last.Machines, name) }) {
 		return ""
 	}
+	hasReplaced := false
 	for _, name := range sel.last.Machines {
 		isDrained := func(m machines.Machine) bool { return m.Machine == name && m.Status == machines.Drained }
 		isListed := func(m machines.Machine) bool { return m.Machine == name }
 		hasLeft := slices.Contains(sel.last.Excused, name) && !slices.ContainsFunc(all, isListed)
-		if !contains(first, name) && !hasLeft && !slices.ContainsFunc(all, isDrained) {
+		switch {
+		case contains(first, name), slices.ContainsFunc(all, isDrained):
+		case hasLeft && !hasReplaced:
+			hasReplaced = true
+		default:
 			return name
 		}
 	}

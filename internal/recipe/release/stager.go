@@ -84,27 +84,16 @@ func (s *stager) run(ctx context.Context) error {
 	s.record.Stages, s.record.Tolerate = formatStages(s.Stages), s.Tolerance.String()
 	defer func() { s.record.Observation = observation{} }()
 	s.record.Attempt = &s.attempt
-	s.attempt.suspect(s.rollout.Machines)
-	s.attempt.excuseAllBut(s.selector.last.blamed())
+	s.attempt.begin(s.selector.last, s.rollout.Machines)
 	for _, stage := range s.Stages {
 		s.rollout.Stage++
 		if err := s.runStage(ctx, stage); err != nil {
-			s.blame()
+			s.attempt.fail(s.progress)
 			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
 	s.attempt = attempt{Changes: s.attempt.Changes}
 	return nil
-}
-
-// blame makes suspects of the machines that have failed. Those of the first stage remain suspects only if it has failed.
-func (s *stager) blame() {
-	culprits := s.progress.culprits()
-	if len(culprits) > 0 && s.rollout.Stage > 1 {
-		s.attempt.Machines = nil
-	}
-	s.attempt.suspect(culprits)
-	s.attempt.excuseAllBut(append(culprits, s.selector.last.blamed()...))
 }
 
 // watchEdits returns an error as soon as a key that the candidate changes is no longer as it was planned. The candidate
