@@ -92,7 +92,11 @@ releases of its own, a release writes only what has changed in the document sinc
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				r := newResult(FolderPrefix(target), flags.dryRun)
 				err := flags.wait.around(ctx, cmd, s, r.Folder, func() (int64, error) {
-					return apply(ctx, a, cmd, s, want, flags, r)
+					revision, err := apply(ctx, a, cmd, s, want, flags, r)
+					if r.Rollout != nil {
+						flags.wait.excused = r.Rollout.Tolerated()
+					}
+					return revision, err
 				})
 				return r.conclude(ctx, cmd, flags.input.hider, flags.wait.awaited, err)
 			}, cli.Needs(flags.needs(FolderPrefix(target))...), cli.NoDeadline)

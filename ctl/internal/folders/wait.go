@@ -31,6 +31,7 @@ type waitFlag struct {
 	flags *pflag.FlagSet
 	next  int // the index of the argument that follows the flag
 
+	excused []string           // set by the change: the machines that its rollout has tolerated
 	awaited []machines.Machine // set by around
 }
 
@@ -101,7 +102,7 @@ func (w *waitFlag) around(
 	if err != nil || w.limit == 0 {
 		return err
 	}
-	w.awaited, err = awaitMachines(ctx, cmd, s, prefix, revision, w.limit)
+	w.awaited, err = awaitMachines(ctx, cmd, s, machines.Change{Prefix: prefix, Revision: revision, Limit: w.limit, Excused: w.excused})
 	return err
 }
 
@@ -123,14 +124,10 @@ func reportsDenied(outcome string) error {
 
 // awaitMachines waits until the machines that follow a folder have applied a revision, or its current state if the
 // revision is 0. It returns their reports, also with an error.
-func awaitMachines(
-	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, revision int64, limit time.Duration,
-) ([]machines.Machine, error) {
+func awaitMachines(ctx context.Context, cmd *cobra.Command, s *cli.Session, change machines.Change) ([]machines.Machine, error) {
 	progress := tty.NewProgress(cmd)
-	all, err := s.Machines().Wait(ctx, machines.Change{
-		Prefix: prefix, Revision: revision, Limit: limit,
-		Progress: func(done, total int) { progress.Set("Waiting for machines", int64(done), int64(total)) },
-	})
+	change.Progress = func(done, total int) { progress.Set("Waiting for machines", int64(done), int64(total)) }
+	all, err := s.Machines().Wait(ctx, change)
 	progress.Finish()
 	WarnOfSharedNames(cmd, SharedNames(all))
 	if errors.As(err, new(*machines.WaitError)) {

@@ -21,6 +21,7 @@ type Change struct {
 	Prefix   string
 	Revision int64         // revision of the last write, or 0; used if the caller may not read a machine's keys
 	Limit    time.Duration // timeout for the whole wait
+	Excused  []string      // the sorted names of machines that are not awaited while they are silent or gone
 
 	// Progress, if not nil, is called whenever one of the numbers changes.
 	Progress func(done, total int)
@@ -217,6 +218,10 @@ func (w *waiter) classify(ctx context.Context, listed []Machine) {
 			w.known[m.identity()] = m
 		}
 	}
+	maps.DeleteFunc(w.known, func(_ string, m Machine) bool {
+		_, isExcused := slices.BinarySearch(w.Excused, m.Machine)
+		return isExcused && m.Status == Silent
+	})
 	w.outcomes = map[Outcome][]Machine{}
 	for _, id := range slices.Sorted(maps.Keys(w.known)) {
 		m := w.known[id]
