@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -24,35 +25,36 @@ type cacheContent struct {
 	Prefix []byte      `json:"prefix"`
 	Keys   [][2][]byte `json:"keys"` // names and values
 
-	History lineage.ID `json:"history,omitzero"` // of the store that had the keys; 0.6.0 neither writes nor reads it
+	History lineage.ID      `json:"history,omitzero"` // of the store that had the keys; 0.6.0 neither writes nor reads it
+	Release release.Outline `json:"release,omitzero"` // since 0.9.0
 }
 
-func (c cache) load() (_ map[string][]byte, history lineage.ID, _ error) {
+func (c cache) load() (release.Content, error) {
 	if c.file == "" {
-		return nil, history, fs.ErrNotExist
+		return release.Content{}, fs.ErrNotExist
 	}
 	text, err := os.ReadFile(c.file)
 	if err != nil {
-		return nil, history, err
+		return release.Content{}, err
 	}
 	var content cacheContent
 	if json.Unmarshal(text, &content) != nil || string(content.Prefix) != c.prefix {
-		return nil, history, fmt.Errorf("%s is damaged, or belongs to another folder", c.file)
+		return release.Content{}, fmt.Errorf("%s is damaged, or belongs to another folder", c.file)
 	}
 	keys := map[string][]byte{}
 	for _, pair := range content.Keys {
 		keys[string(pair[0])] = pair[1]
 	}
-	return keys, content.History, nil
+	return release.Content{Keys: keys, Lineage: content.History, Outline: content.Release}, nil
 }
 
-func (c cache) save(keys map[string][]byte, history lineage.ID) error {
+func (c cache) save(accepted release.Content) error {
 	if c.file == "" {
 		return nil
 	}
-	content := cacheContent{Prefix: []byte(c.prefix), History: history}
-	for _, name := range slices.Sorted(maps.Keys(keys)) {
-		content.Keys = append(content.Keys, [2][]byte{[]byte(name), keys[name]})
+	content := cacheContent{Prefix: []byte(c.prefix), History: accepted.Lineage, Release: accepted.Outline}
+	for _, name := range slices.Sorted(maps.Keys(accepted.Keys)) {
+		content.Keys = append(content.Keys, [2][]byte{[]byte(name), accepted.Keys[name]})
 	}
 	text, _ := json.Marshal(content) // bytes always encode
 	private := durable.Replacer{Mode: 0o600}

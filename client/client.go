@@ -41,6 +41,7 @@ type Client struct {
 
 	conn      *cluster.Conn
 	resolvers sync.Map // *resolver by the name of its service
+	panicked  panicFlag
 
 	open    context.Context // ends when Close is called
 	close   context.CancelCauseFunc
@@ -80,6 +81,7 @@ func (c *Client) Etcd() *clientv3.Client { return c.conn.Client }
 // Close removes the client's registrations, waits for its workers, and closes the connection. It ends the contexts of
 // locks that are still held, and leaves those locks to expire, since their holders may still be running.
 func (c *Client) Close() error {
+	c.panicked.check()
 	c.mu.Lock()
 	c.close(ErrClosed)
 	c.mu.Unlock()

@@ -38,7 +38,7 @@ type FollowOptions[T any] struct {
 
 	// Machine, if not empty, is the name under which the program reports what it has applied or rejected, and takes part
 	// in staged rollouts. A stage can also select it by its Tags. Each process of a program needs its own name, and should
-	// call Close before it exits: a rollout takes any other end for a crash.
+	// call Close before it exits: a rollout takes any other end for a crash, and also a panic that calls Close.
 	Machine string
 	Tags    []string
 
@@ -68,6 +68,7 @@ type Folder[T any] struct {
 	value     atomic.Pointer[T]
 	kept      release.Content // of the value or the cache; owned by run
 	warned    atomic.Value    // the text of the last warning
+	panicked  panicFlag
 }
 
 // cacheDelay is how long Follow waits for the cluster before it uses the cache.
@@ -76,7 +77,8 @@ const cacheDelay = 2 * time.Second
 // Follow decodes the keys below a prefix, which must end with a slash, into a struct or map. It keeps the value current
 // until the folder or the client is closed; ctx limits only the wait for the first one. A value never contains half of a
 // transaction. If later keys cannot be decoded or are rejected, the previous value stays. It also stays if the folder is
-// empty because the store was replaced, as after the loss of a disk, until the folder has keys again.
+// empty because the store was replaced, as after the loss of a disk, until the folder has keys again. The value of a release
+// stays until the new store has a release of the folder, or most of its keys.
 //
 // Each part of a key's name selects a field, a map entry, or an element of a slice (0, 1, 2 and so on): db/max_conns sets
 // DB.MaxConns. Case, hyphens and underscores do not matter, and keys without a field are logged. The tag kvorum:"NAME"
@@ -109,8 +111,11 @@ func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptio
 // Get returns the current value, also during an outage. Callers share its maps, slices and pointers, and must not change them.
 func (f *Folder[T]) Get() T { return *f.value.Load() }
 
-// Close stops following the folder, and withdraws the machine's report.
-func (f *Folder[T]) Close() { f.stop() }
+// Close stops following the folder, and withdraws the machine's report. During a panic, it reports a crash instead.
+func (f *Folder[T]) Close() {
+	f.panicked.check()
+	f.stop()
+}
 
 // rejection is the error for keys that were read, but not accepted.
 type rejection struct{ error }
@@ -178,12 +183,12 @@ func (f *Folder[T]) startFromCache(ctx context.Context) bool {
 	if f.value.Load() != nil {
 		return true
 	}
-	keys, _, err := f.cache.load()
+	cached, err := f.cache.load()
 	if err == nil {
 		// The cache is also the last resort after the context of Follow has ended.
 		ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(f.options.ApplyTimeout, release.DefaultApplyTimeout))
 		defer cancel()
-		err = f.applyLocked(ctx, keys)
+		err = f.applyLocked(ctx, cached.Keys)
 	}
 	if err == nil {
 		slog.Warn("kvorum: starting with cached keys", "folder", f.prefix, "file", f.cache.file)
@@ -203,10 +208,11 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 		Apply: f.apply, ApplyTimeout: f.options.ApplyTimeout, Accepted: f.save,
 		Health: f.options.Health, HealthTimeout: f.options.HealthTimeout,
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
+		HasPanicked: func() bool { return f.panicked.Load() || c.panicked.Load() },
 	}
-	if keys, lineageID, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
-		f.kept = release.Content{Keys: keys, Lineage: lineageID}
-		f.decoder.recall(keys)
+	if cached, _ := f.cache.load(); len(cached.Keys) > 0 { // startFromCache reports errors
+		f.kept = cached
+		f.decoder.recall(cached.Keys)
 	}
 	for {
 		handler.Kept = f.kept
@@ -242,8 +248,8 @@ func (f *Folder[T]) apply(ctx context.Context, content release.Content) error {
 	if err == nil {
 		if !content.Candidate {
 			f.decoder.accept()
+			f.kept = content
 		}
-		f.kept = content
 		f.warned.Store("")
 		f.start(nil)
 		return nil
@@ -271,13 +277,18 @@ func (f *Folder[T]) applyLocked(ctx context.Context, keys map[string][]byte) err
 
 func (f *Folder[T]) save(content release.Content) {
 	f.decoder.accept() // a candidate is not applied again when it is promoted
-	if err := f.cache.save(content.Keys, content.Lineage); err != nil {
+	f.kept = content
+	if err := f.cache.save(content); err != nil {
 		f.warn("cannot cache the keys", err)
 	}
 }
 
 func (f *Folder[T]) withheld(err error) {
-	f.warn("keeping the last keys of a folder; to use the defaults instead, delete any cache file and restart", err)
+	instead := "the defaults"
+	if errors.Is(err, release.ErrLostRelease) {
+		instead = "its present keys"
+	}
+	f.warn("keeping the last keys of a folder; to use "+instead+" instead, delete any cache file and restart", err)
 	f.start(rejection{err})
 }
 

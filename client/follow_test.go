@@ -3,10 +3,14 @@ package client_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/test/port"
@@ -124,4 +128,24 @@ func TestFollow_ReturnsIfTheFirstApplyBlocks(t *testing.T) {
 		return nil
 	}})
 	wantError(t, err, context.Canceled)
+}
+
+func TestClose_ReportsAPanicInsteadOfWithdrawing(t *testing.T) {
+	cluster, observer := start(t)
+	for name, end := range map[string]func(*client.Client, *client.Folder[config]){
+		"client":  func(c *client.Client, _ *client.Folder[config]) { defer c.Close(); panic("bad value") },
+		"folder":  func(_ *client.Client, f *client.Folder[config]) { defer f.Close(); panic("bad value") },
+		"orderly": func(c *client.Client, _ *client.Folder[config]) { defer c.Close() },
+	} {
+		c, prefix := connect(t, cluster, "root", "pw"), "/"+name+"/"
+		f := must(client.Follow(t.Context(), c, prefix, &options{Machine: name}))
+		func() {
+			defer func() { _ = recover() }()
+			end(c, f)
+		}()
+		reports := fmt.Sprint(must(observer.Get(t.Context(), "/kvorum/reports/"+prefix, clientv3.WithPrefix())).Kvs)
+		if strings.Contains(reports, "has panicked") == (name == "orderly") {
+			t.Errorf("%s: the reports are %s", name, reports)
+		}
+	}
 }

@@ -242,12 +242,16 @@ paths:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: Key prefix.}
         - {name: since, in: query, schema: {type: integer, format: int64}, description: Revision of the previous response; wait for a change.}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
+        - {name: had_keys, in: query, schema: {type: boolean}, description: The folder had keys at the revision since. It helps to tell a lost store from a deletion.}
       responses:
         "200":
           description: Success.
           headers:
             Kvorum-Revision: {schema: {type: integer, format: int64}, description: The value of since for the next request.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Folder'}}}
+        "409":
+          description: The folder is empty because the store was replaced. Keep the last keys.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         "413":
           description: The folder is larger than 16 MiB.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -278,7 +282,7 @@ paths:
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/Configuration'}}}
         "409":
-          description: The folder is empty, and this store has never had the keys of the version.
+          description: The folder lacks the keys of the version, and this store has never had them.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         "413":
           description: The folder is larger than 16 MiB.

@@ -266,6 +266,21 @@ func TestFolder_MissesNoChange(t *testing.T) {
 	poll("1000000", `{"d/a":"1"}}`) // as after a restore
 }
 
+func TestFolder_TellsALostStoreFromADeletion(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	const poll = "GET folder?prefix=/c/&wait=50ms&since="
+	for _, server := range []node{n, n.startProxy()} {
+		server.want(poll+"1000000", "", 409, "the store was replaced")
+		server.want(poll+"1&had_keys=true", "", 409, "the store was replaced")
+		server.want(poll+"1", "", 200, `"keys":{}`)
+	}
+	time.AfterFunc(100*time.Millisecond, func() { n.send("PUT kv?key=/c/a", "1") })
+	since := n.want("GET folder?prefix=/c/&wait=10m&since=1000000", "", 200, `{"a":"1"}`).Header.Get("Kvorum-Revision")
+	n.run("del /c/a")
+	n.want(poll+since+"&had_keys=true", "", 200, `"keys":{}`)
+}
+
 func TestRegistration_AcceptsTags(t *testing.T) {
 	t.Parallel()
 	_, member := startMember(t)

@@ -20,7 +20,6 @@ import (
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 var formatUsage = folder.Writable.WithDirectory().String() + " (default: by the file name)"
@@ -220,7 +219,7 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 	}
 	if e.form.Format == folder.Directory {
 		e.files.Revision, e.files.History = e.list.Revision, e.list.History
-		c, err := folder.WriteWith(replacer(cmd), target, e.files, nil, lineage.UnknownSource)
+		c, err := folder.WriteWith(folder.WriteOptions{Replacer: replacer(cmd)}, target, e.files, nil)
 		if long := (*folder.LongNames)(nil); errors.As(err, &long) {
 			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(e.files.Prefix) + " config.yaml"}
 		}

@@ -79,9 +79,12 @@ func (r *result) planned(cmd *cobra.Command, p *printer.Printer, changes []plan.
 // through it, and is hidden here.
 func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awaited []machines.Machine, err error) error {
 	r.Machines = withOutcomes(awaited)
+	slowStart := healthHint(err) // before the texts are hidden
 	hidden := h.machineErrors(r, err)
 	if failure, ok := errors.AsType[*machines.WaitError](err); ok && hidden {
-		return &exit.Failure{Code: exit.Error, Err: failure, Hint: "To see the errors of machines: {{program}} machines"}
+		return &exit.Failure{Code: exit.Error, Err: failure, Hint: "To see the errors of machines: {{program}} machines" + slowStart}
+	} else if ok && slowStart != "" {
+		return &exit.Failure{Code: exit.Error, Err: failure, Hint: strings.TrimSpace(slowStart)}
 	}
 	failed, ok := errors.AsType[*release.RolloutError](err)
 	if !ok {
@@ -96,11 +99,22 @@ func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awai
 	if hidden {
 		f.Hint += fmt.Sprintf(" To see the reason: {{program}} release show %s %d", shell.Quote(r.Folder), failed.Release.Number)
 	}
-	f.Hint += absenceHint(failed.Progress)
+	f.Hint += absenceHint(failed.Progress) + slowStart
 	if ctx.Err() != nil {
 		f.Code = exit.Interrupted
 	}
 	return f
+}
+
+// HealthFailure begins the error that sync reports for --health.
+const HealthFailure = "the health check failed: "
+
+// healthHint returns the advice for an error that quotes a failure of sync --health, or "".
+func healthHint(err error) string {
+	if err == nil || !strings.Contains(err.Error(), HealthFailure) {
+		return ""
+	}
+	return "\nIf the service only starts slowly, give it time with sync --health-wait."
 }
 
 // showRecoveries prints which machines work again after a rollout has failed.

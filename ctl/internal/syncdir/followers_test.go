@@ -37,6 +37,8 @@ type site struct {
 	kind    string        // its key in followers
 	value   func() string // what the machine uses; empty without the key
 
+	healthWait time.Duration // of the next sync; 0: the default
+
 	start func()           // starts another process of the machine, to which value and stop then refer
 	stop  func(crash bool) // ends it
 }
@@ -125,6 +127,25 @@ func (s *site) rollOut(value string, observe time.Duration) func() error {
 	return func() error { return <-done }
 }
 
+// add publishes a release that adds keys to a folder.
+func (s *site) add(prefix string, names ...string) {
+	f, p := s.Folder, release.Proposal{Message: "why"}
+	f.Prefix = prefix
+	for _, name := range names {
+		p.Changes = append(p.Changes, plan.Change{Key: prefix + name, Value: []byte(name)})
+	}
+	_, err := f.Publish(s.t.Context(), p)
+	must(s.t, err)
+}
+
+// loseRelease gives the machine a release of three keys, and then a new store that has only one of them.
+func (s *site) loseRelease() {
+	s.add("/c/", "b", "c")
+	s.want(2*time.Second, "good", false)
+	s.replace("stray", 0)
+	s.want(time.Minute+time.Second/2, "good", true)
+}
+
 // want waits, and checks the machine's value and whether its report has an error.
 func (s *site) want(after time.Duration, value string, failed bool) {
 	s.t.Helper()
@@ -172,6 +193,10 @@ func (s *site) health() func(context.Context) error {
 			if checks["starting"] == 1 {
 				return errors.New("a is still starting")
 			}
+		case "slow":
+			if checks["slow"] < 100 {
+				return errors.New("a is still starting")
+			}
 		case "sick":
 			return errors.New("a is sick")
 		case "hanging":
@@ -202,6 +227,7 @@ var followers = map[string]func(*site) func(context.Context){
 			return string(value)
 		}
 		sy := &syncer{cmd: &cobra.Command{}, options: options{report: true, machine: "m", health: "below", timeout: siteHealthTimeout}}
+		sy.healthWait = cmp.Or(s.healthWait, healthGrace)
 		sy.cmd.SetErr(io.Discard)
 		sy.shell = &shell{output: io.Discard, logf: sy.logf}
 		must(s.t, sy.configure([]string{s.Prefix, dir}))
@@ -278,7 +304,36 @@ var scenarios = map[string]func(*testing.T, *site){
 		must(t, s.rollOut("new", 5*time.Second)())
 		s.want(2*time.Second, "new", false)
 	},
-	"nor does one that has passed the old revision": func(t *testing.T, s *site) {
+	"a release outlasts stray writes to an empty store, until most keys are back": func(t *testing.T, s *site) {
+		s.loseRelease()
+		s.write(kv.Put("/c/b", nil, 0))
+		s.want(2*time.Second, "stray", false)
+	},
+	"or until the store has a release, which a failed rollout is not": func(t *testing.T, s *site) {
+		s.loseRelease()
+		if s.rollOut("sick", 5*time.Second)() == nil {
+			t.Error("the candidate was promoted")
+		}
+		s.want(2*time.Second, "good", true)
+		must(t, s.rollOut("new", 5*time.Second)())
+		s.want(2*time.Second, "new", false)
+	},
+	"nor is the release of a subfolder": func(t *testing.T, s *site) {
+		s.loseRelease()
+		s.add("/c/team/", "x", "y", "z")
+		s.want(2*time.Second, "good", true)
+	},
+	"the same store may delete a release and most of its keys": func(t *testing.T, s *site) {
+		s.add("/c/", "b", "c")
+		s.want(2*time.Second, "good", false)
+		s.interrupt(func() {
+			for _, key := range []string{release.Root + "/c/.release/state/head", "/c/a", "/c/b"} {
+				s.write(kv.Delete(key))
+			}
+		})
+		s.want(5*time.Second, "", false)
+	},
+	"an empty store that has passed the old revision is no deletion": func(t *testing.T, s *site) {
 		s.replace("", 50)
 		s.want(time.Minute+time.Second/2, "good", true)
 	},
@@ -387,37 +442,61 @@ var scenarios = map[string]func(*testing.T, *site){
 	},
 }
 
+// withSite runs a test with a machine that has just started.
+func withSite(t *testing.T, newFollower func(*site) func(context.Context), test func(*testing.T, *site)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{t: t}
+		s.Folder = release.Folder{Store: coord.NewStore(s), Prefix: "/c/", Timeout: time.Second}
+		s.replace("old", 0)
+		s.write(kv.Put("/c/a", []byte("good"), 0))
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		s.start = func() {
+			run, isDead, exited := newFollower(s), new(atomic.Bool), make(chan struct{})
+			ctx, cancel := context.WithCancel(context.WithValue(ctx, dead{}, isDead))
+			running.Go(func() {
+				defer close(exited)
+				run(ctx)
+			})
+			s.stop = func(crash bool) {
+				isDead.Store(crash)
+				cancel()
+				<-exited
+			}
+		}
+		s.start()
+		time.Sleep(2 * time.Second)
+		test(t, s)
+	})
+}
+
 func TestFollowers_BehaveAlike(t *testing.T) {
 	for kind, newFollower := range followers {
 		for name, scenario := range scenarios {
 			t.Run(kind+"/"+name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					s := &site{t: t, kind: kind}
-					s.Folder = release.Folder{Store: coord.NewStore(s), Prefix: "/c/", Timeout: time.Second}
-					s.replace("old", 0)
-					s.write(kv.Put("/c/a", []byte("good"), 0))
-					ctx, cancel := context.WithCancel(t.Context())
-					var running sync.WaitGroup
-					defer running.Wait()
-					defer cancel()
-					s.start = func() {
-						run, isDead, exited := newFollower(s), new(atomic.Bool), make(chan struct{})
-						ctx, cancel := context.WithCancel(context.WithValue(ctx, dead{}, isDead))
-						running.Go(func() {
-							defer close(exited)
-							run(ctx)
-						})
-						s.stop = func(crash bool) {
-							isDead.Store(crash)
-							cancel()
-							<-exited
-						}
-					}
-					s.start()
-					s.want(2*time.Second, "good", false)
+				withSite(t, newFollower, func(t *testing.T, s *site) {
+					s.kind = kind
+					s.want(0, "good", false)
 					scenario(t, s)
 				})
 			})
 		}
 	}
+}
+
+func TestSync_HealthWaitCoversASlowStartButDelaysNoRepair(t *testing.T) {
+	withSite(t, followers["sync"], func(t *testing.T, s *site) {
+		s.wantFailure(s.rollOut("slow", time.Second)(), "still starting", release.Recovered)
+		s.stop(false)
+		s.healthWait = time.Hour
+		s.start()
+		s.want(2*time.Second, "good", false)
+		must(t, s.rollOut("slow", time.Second)())
+		s.write(kv.Put("/c/a", []byte("sick"), 0))
+		s.want(time.Second, "sick", false)
+		s.write(kv.Put("/c/a", []byte("repaired"), 0))
+		s.want(11*time.Second, "repaired", false)
+	})
 }

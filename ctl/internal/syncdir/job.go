@@ -41,6 +41,7 @@ type job struct {
 	current    bool  // it has written its files since the keys were last read in full
 	unfinished bool  // it has replaced files or failed to reload them since its last successful update
 	installed  bool  // the last update has replaced files or run the reload command
+	restored   bool  // it has taken a candidate back, and has not reloaded since
 	candidate  int64 // the release that it is trying, or 0
 	repair     repair
 }
@@ -103,6 +104,23 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 		return keys.Err
 	}
 	j.logCandidate(s.logf, keys.Selection)
+	if err := j.endTrial(keys, s.logf); err != nil {
+		return err
+	}
+	err := j.writeAll(ctx, s, keys)
+	if err != nil && !j.restored {
+		return err
+	}
+	// After a restoration, the service must leave the candidate even if the keys cannot be written.
+	if err := j.runReload(ctx, s); err != nil {
+		return err
+	}
+	j.unfinished = false
+	return err
+}
+
+// writeAll makes the outputs match the keys.
+func (j *job) writeAll(ctx context.Context, s *syncer, keys *release.Snapshot) error {
 	u := update{
 		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
 		origin: originOf(keys.Lineage, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,
@@ -111,6 +129,13 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)
 		},
+	}
+	if keys.IsCandidate() {
+		u.trial = j.trialOf(keys, keys.Release)
+	} else if len(keys.Keys) > 0 {
+		if keep, err := keys.Keeps(ctx, lineage.UnknownSource); keep {
+			u.lost = cmp.Or(err, release.ErrLostRelease)
+		}
 	}
 	if j.check != "" {
 		u.check = func(src, dest string) error {
@@ -134,7 +159,16 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 		}
 	}
 	j.current = true
+	if keys.IsCandidate() {
+		return nil
+	}
+	return j.storeOutline(keys.Outline)
+}
+
+// runReload runs the reload command if it is due.
+func (j *job) runReload(ctx context.Context, s *syncer) error {
 	if !j.marked() {
+		j.restored = false
 		return nil
 	}
 	j.installed = true
@@ -142,7 +176,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 		j.unfinished = true
 		return commandError{err.Error()}
 	}
-	j.repair.suspended = j.missing()
+	j.restored, j.repair.suspended = false, j.missing()
 	return j.unmark()
 }
 
@@ -171,7 +205,7 @@ func (j *job) commit(changes []change) error {
 	due := j.marked()
 	if !due && j.reload != "" {
 		dir := filepath.Dir(j.outputs[0].mark())
-		if err := cmp.Or(os.MkdirAll(dir, 0o755), os.WriteFile(j.outputs[0].mark(), nil, 0o600)); err != nil {
+		if err := cmp.Or(j.outputs[0].makeDirectory(), createMark(j.outputs[0].mark())); err != nil {
 			return err
 		}
 		_ = durable.SyncDir(dir) // a file system without it fails when the files are written
@@ -192,8 +226,19 @@ func (j *job) commit(changes []change) error {
 	return err
 }
 
+// createMark creates an empty file. It follows no symbolic link, because the directory may belong to the user of --owner.
+func createMark(name string) error {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
 func (j *job) marked() bool {
-	_, err := os.Stat(j.outputs[0].mark())
+	_, err := os.Lstat(j.outputs[0].mark())
 	return err == nil && j.reload != ""
 }
 

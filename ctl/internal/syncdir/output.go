@@ -22,8 +22,13 @@ import (
 // An output is a directory or a file that a job writes.
 type output interface {
 	path() string
-	mark() string  // the file that exists while the reload command has to run
-	missing() bool // something that it has written was deleted
+	mark() string         // the file that exists while the reload command has to run
+	missing() bool        // something that it has written was deleted
+	makeDirectory() error // creates the directory of the mark
+	undo() folder.Undo
+
+	outline() []byte              // what setOutline has stored
+	setOutline(text []byte) error // nil removes it
 
 	// prepare returns the checked change that makes the output match the keys, or nil if none is needed.
 	prepare(update) (change, error)
@@ -45,6 +50,8 @@ type update struct {
 	service func(name string, tags ...string) (found []services.Instance, revision int64, err error)
 	check   func(src, dest string) error // nil: none
 	logf    logFunc
+	trial   folder.Trial // zero unless the keys are a candidate
+	lost    error        // why the keys, of which there are some, must not replace existing files; or nil
 
 	// These decide whether an empty folder may change the files.
 	origin        origin
@@ -55,7 +62,9 @@ type update struct {
 
 // unexpectedlyEmpty reports whether there are no keys, although this process has not seen their deletion. The name
 // of the folder or the cluster may then be wrong.
-func (u update) unexpectedlyEmpty() bool { return len(u.keys.Keys) == 0 && u.reset }
+func (u update) unexpectedlyEmpty() bool {
+	return lineage.Overlap{Stored: len(u.keys.Keys)}.IsMissing() && u.reset
+}
 
 // warning returns a Replacer that logs what files lose.
 func (u update) warning(r durable.Replacer) durable.Replacer {
@@ -79,7 +88,13 @@ func (d *directory) mark() string  { return filepath.Join(d.name, ".kvorum-run")
 func (d *directory) missing() bool { return d.written != nil && folder.Missing(d.name, *d.written) }
 func (d *directory) discard()      { d.next = update{} }
 
+func (d *directory) makeDirectory() error { return d.access.MkdirAll(d.name) }
+func (d *directory) undo() folder.Undo    { return folder.DirectoryUndo(d.name) }
+
 func (d *directory) prepare(u update) (change, error) {
+	if u.lost != nil {
+		return nil, u.lost
+	}
 	u.keys.Dotfiles = d.dotfiles
 	if d.next = u; u.reset {
 		d.written = nil
@@ -93,7 +108,7 @@ func (d *directory) prepare(u update) (change, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(temp)
-	if _, _, err := d.write(temp, nil); err != nil {
+	if _, _, err := d.write(temp, nil, folder.Trial{}); err != nil {
 		return nil, err
 	}
 	return d, u.check(temp, d.name)
@@ -106,7 +121,7 @@ func (d *directory) hasWritten(keys folder.Folder) bool {
 }
 
 func (d *directory) commit() (bool, error) {
-	keys, c, err := d.write(d.name, d.written)
+	keys, c, err := d.write(d.name, d.written, d.next.trial)
 	if err != nil {
 		d.written = nil
 		return !errors.Is(err, folder.ErrForeign) && !errors.Is(err, folder.ErrNoKeys), err
@@ -120,9 +135,10 @@ func (d *directory) commit() (bool, error) {
 }
 
 // write writes the keys whose names are valid for files, and returns them.
-func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folder.Changes, error) {
-	keys, replacer, source := d.next.keys, d.next.warning(d.access), d.next.sourceOfDirectory()
-	c, err := folder.WriteWith(replacer, dir, keys, last, source)
+func (d *directory) write(dir string, last *folder.Folder, trial folder.Trial) (folder.Folder, folder.Changes, error) {
+	keys := d.next.keys
+	o := folder.WriteOptions{Replacer: d.next.warning(d.access), Source: d.next.sourceOfDirectory(), Trial: trial}
+	c, err := folder.WriteWith(o, dir, keys, last)
 	long, ok := errors.AsType[*folder.LongNames](err)
 	if !ok {
 		return keys, c, err
@@ -134,7 +150,7 @@ func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folde
 	for _, key := range long.Keys {
 		delete(keys.Keys, key)
 	}
-	c, err = folder.WriteWith(replacer, dir, keys, last, source)
+	c, err = folder.WriteWith(o, dir, keys, last)
 	return keys, c, err
 }
 
@@ -146,7 +162,9 @@ type file struct {
 	noop     bool // changes are only logged
 }
 
-func (f *file) path() string { return f.name }
+func (f *file) path() string         { return f.name }
+func (f *file) makeDirectory() error { return f.access.MkdirAll(filepath.Dir(f.name)) }
+func (f *file) undo() folder.Undo    { return folder.FileUndo(f.name) }
 
 func (f *file) mark() string {
 	return filepath.Join(filepath.Dir(f.name), "."+filepath.Base(f.name)+".kvorum-run")
@@ -172,6 +190,9 @@ func (f *file) prepare(u update) (change, error) {
 			return found, err
 		},
 	})
+	if u.lost != nil && usesKeys && !u.allowEmpty && !f.missing() {
+		return nil, u.lost
+	}
 	if denied, ok := errors.AsType[serviceDenied](err); ok {
 		return nil, fmt.Errorf("%s: %w", f.template.File, denied)
 	}
@@ -196,7 +217,7 @@ func (f *file) prepare(u update) (change, error) {
 			return nil, cmp.Or(err, folder.ErrNoKeys)
 		}
 	}
-	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {
+	if err := f.makeDirectory(); err != nil {
 		return nil, err
 	}
 	r, err := u.warning(f.access).Prepare(f.name, durable.Bytes(content))
@@ -214,7 +235,13 @@ func (f *file) prepare(u update) (change, error) {
 			return nil, err
 		}
 	}
-	return fileChange{r, func() {
+	save := func() error {
+		if r.Path() == "" { // a device or pipe has no content to keep
+			return nil
+		}
+		return f.undo().SaveFile(u.trial)
+	}
+	return fileChange{r, save, func() {
 		u.logf("%s: written, revision %d", f.name, revision)
 		if suspect && !usesServices {
 			u.logf("Warning: there are no keys below %s.", u.from)
@@ -224,12 +251,16 @@ func (f *file) prepare(u update) (change, error) {
 
 type fileChange struct {
 	replacement *durable.Prepared
+	save        func() error
 	log         func()
 }
 
 func (c fileChange) discard() { c.replacement.Discard() }
 
 func (c fileChange) commit() (bool, error) {
+	if err := c.save(); err != nil {
+		return false, err
+	}
 	err := c.replacement.Commit()
 	if err == nil {
 		c.log()

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/ctl/internal/folders"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
@@ -17,17 +18,17 @@ import (
 const (
 	healthTimeout = 3 * time.Second // limits one run of the health check, unless --exec-timeout is set
 
-	// A failed health check is repeated for healthGrace, because many services finish a reload in the background.
+	// A failed health check is repeated for healthGrace or --health-wait, because many services finish a reload in the background.
 	healthGrace = time.Second
 )
 
 // addRollouts gives the target of a job its health check, and the hint about a missing grant.
 func (s *syncer) addRollouts(t *release.Target, j *job) {
 	if s.health != "" {
-		t.HealthTimeout, t.HealthGrace = cmp.Or(s.timeout, healthTimeout), healthGrace
+		t.HealthTimeout, t.HealthGrace = cmp.Or(s.timeout, healthTimeout), s.healthWait
 		t.Health = func(ctx context.Context) error {
 			if err := s.shell.run(ctx, s.health, s.health); err != nil {
-				return commandError{"the health check failed: " + err.Error()}
+				return commandError{folders.HealthFailure + err.Error()}
 			}
 			return nil
 		}

@@ -42,7 +42,8 @@ changes. Both are retried if they fail or are interrupted.
 
 With --report, the machine takes part in the rollouts of "apply --stages". --health runs after each
 update, and every second while the machine has a candidate. If the check, the reload or the health
-check of a candidate fails, the previous files are restored and reloaded.
+check of a candidate fails, the previous files are restored and reloaded. Give a service that
+starts slowly enough time with --health-wait.
 
 --confd reads confd.toml, conf.d/*.toml and templates/ of a confd directory, which replace these
 flags. The folder is then optional, and acts as confd's -prefix.`
@@ -58,6 +59,7 @@ type options struct {
 	machine, health string
 	tags            []string
 	timeout         time.Duration // limits each check or reload command; 0: no limit
+	healthWait      time.Duration
 	settle, refresh time.Duration
 	alwaysSettle    bool // wait for keys to settle after every change, not only after large ones
 	legacyTemplates bool
@@ -103,7 +105,7 @@ func Command(a *cli.App) *cobra.Command {
 	fs.StringArrayVar(&o.templates, "template", nil, "write a file from a template, as TEMPLATE:FILE; can be repeated")
 	fs.StringVar(&o.confd, "confd", "", "directory with confd's conf.d and templates")
 	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
-	fs.StringVar(&o.owner, "owner", "", "owner of the files, as USER, USER:GROUP or :GROUP (default: unchanged)")
+	fs.StringVar(&o.owner, "owner", "", "owner of the files and new directories, as USER, USER:GROUP or :GROUP (default: unchanged)")
 	fs.BoolVar(&o.dotfiles, "dotfiles", false, folders.DotfilesUsage)
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
 	fs.DurationVar(&o.settle, "settle", release.DefaultSettle,
@@ -117,6 +119,7 @@ func Command(a *cli.App) *cobra.Command {
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
 	fs.StringArrayVar(&o.tags, "tag", nil, "tag by which a rollout can select this machine; can be repeated")
 	fs.StringVar(&o.health, "health", "", "shell command that must succeed after each update, and during a rollout")
+	fs.DurationVar(&o.healthWait, "health-wait", healthGrace, "how long the service may take to pass --health after a reload")
 	return cmd
 }
 
@@ -138,6 +141,10 @@ func (s *syncer) configure(args []string) (err error) {
 	switch {
 	case s.timeout < 0 || s.settle < 0 || s.refresh < 0:
 		return exit.BadArgsf("--exec-timeout, --settle and --refresh must not be negative")
+	case s.healthWait < 0:
+		return exit.BadArgsf("--health-wait must not be negative")
+	case s.cmd.Flags().Changed("health-wait") && s.health == "":
+		return exit.BadArgsf("--health-wait requires --health")
 	case s.report && s.once:
 		return exit.BadArgsf("--report cannot be combined with --once, because a report ends with its process")
 	case s.machine != "" && !s.report:

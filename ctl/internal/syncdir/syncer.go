@@ -61,7 +61,7 @@ func (s *syncer) prepare() (err error) {
 	}
 	for _, j := range s.jobs {
 		t := &release.Target{
-			Prefixes: j.prefixes, Selects: j.selects,
+			Prefixes: j.prefixes, Selects: j.selects, Kept: j.loadOutline(),
 			IsDue: func() bool { return j.needsRepair(s.logf) },
 			Apply: func(ctx context.Context, keys *release.Snapshot) (release.Effect, error) {
 				j.err = j.update(ctx, s, keys)
@@ -164,6 +164,8 @@ func (s *syncer) done(j *job, keys *release.Snapshot, err error) (again time.Dur
 		return 0, j.failure()
 	case errors.Is(err, folder.ErrNoKeys):
 		s.logf("There are no keys below %s. %s stays unchanged until there are some.", j.from(), j.target())
+	case errors.Is(err, release.ErrLostRelease):
+		s.logf("%s stays unchanged: %v. %s", j.target(), err, j.overrideHint())
 	default:
 		s.logf("%v. Retrying in %v.", err, retryInterval)
 		return retryInterval, nil

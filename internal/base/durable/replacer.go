@@ -80,7 +80,7 @@ func (r Replacer) Prepare(name string, write func(io.Writer) error) (*Prepared, 
 	case err != nil && !errors.Is(err, fs.ErrNotExist): // the kernel may forbid following a link
 		return nil, err
 	}
-	name = resolve(name)
+	name = Resolve(name)
 	root, err := os.OpenRoot(filepath.Dir(name))
 	if err != nil {
 		return nil, err
@@ -94,8 +94,8 @@ func (r Replacer) Prepare(name string, write func(io.Writer) error) (*Prepared, 
 	return &Prepared{staged: s}, nil
 }
 
-// resolve follows symbolic links, also to a missing file if its directory exists.
-func resolve(name string) string {
+// Resolve follows symbolic links, also to a missing file if its directory exists.
+func Resolve(name string) string {
 	next := name
 	for range linksMax {
 		dir, base := filepath.Split(next) // unlike Dir, it leaves ".." for EvalSymlinks
@@ -154,7 +154,7 @@ func (p *Prepared) Discard() {
 // RemovePrepared removes the temporary files that a crash has left beside a file. They are harmless, so errors are
 // ignored.
 func RemovePrepared(name string) {
-	name = resolve(name)
+	name = Resolve(name)
 	entries, _ := os.ReadDir(filepath.Dir(name))
 	for _, entry := range entries {
 		if unique, ok := strings.CutPrefix(entry.Name(), tempPrefix(name)); ok && !strings.Contains(unique, "-") {

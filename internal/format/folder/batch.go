@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -24,21 +25,19 @@ type batch struct {
 	staged   []*durable.Staged
 }
 
-// stage prepares the replacement of a file unless it already has the content, and creates the directories above it.
-// begin, if not nil, is called before the first write.
-func (b *batch) stage(file string, content []byte, begin func() error) error {
+// holds reports whether a file already has some content, and the mode and owner of the batch.
+func (b *batch) holds(file string, content []byte) bool {
 	old, err := b.root.Lstat(file)
-	if err == nil && old.Mode().IsRegular() && old.Size() == int64(len(content)) && b.replacer.Matches(old) {
-		if now, err := b.root.ReadFile(file); err == nil && bytes.Equal(now, content) {
-			return nil
-		}
+	if err != nil || !old.Mode().IsRegular() || old.Size() != int64(len(content)) || !b.replacer.Matches(old) {
+		return false
 	}
-	if begin != nil {
-		if err := begin(); err != nil {
-			return err
-		}
-	}
-	if err := b.root.MkdirAll(path.Dir(file), 0o755); err != nil {
+	now, err := b.root.ReadFile(file)
+	return err == nil && bytes.Equal(now, content)
+}
+
+// stage prepares the replacement of a file, and creates the directories above it.
+func (b *batch) stage(file string, content []byte) error {
+	if err := b.replacer.MkdirAllIn(b.root, path.Dir(file)); err != nil {
 		return err
 	}
 	temp := path.Join(path.Dir(file), stagedPrefix+rand.Text())
@@ -73,17 +72,31 @@ func (b *batch) discard() {
 	}
 }
 
-// replaceDurably replaces one file in the top directory. The change is durable when it returns.
+// replaceDurably replaces one file. The change is durable when it returns.
 func replaceDurably(root *os.Root, file string, content []byte) error {
 	b := batch{root: root, each: true}
 	defer b.discard()
-	if err := b.stage(file, content, nil); err != nil {
+	if b.holds(file, content) {
+		return nil
+	}
+	if err := b.stage(file, content); err != nil {
 		return err
 	}
-	if n, err := b.commit(); err != nil || n == 0 {
+	if _, err := b.commit(); err != nil {
 		return err
 	}
-	return durable.SyncDir(root.Name())
+	return durable.SyncDir(filepath.Join(root.Name(), path.Dir(file)))
+}
+
+// WriteNote replaces a hidden file beside StateFile, unless it already has the content. It follows no symbolic link, because the
+// directory may belong to another user.
+func WriteNote(dir, name string, content []byte) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return replaceDurably(root, name, content)
 }
 
 // removeStaged removes the temporary files that an interrupted batch has left beside the given files. They are

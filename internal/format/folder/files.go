@@ -40,17 +40,23 @@ type Changes struct{ Written, Deleted int }
 // wrote: a file is then read only if it or its key has changed since. If a key is too long for a file name, Write
 // changes nothing and returns a *LongNames.
 func Write(dir string, f Folder, last *Folder) (Changes, error) {
-	return WriteWith(durable.Replacer{}, dir, f, last, lineage.UnknownSource)
+	return WriteWith(WriteOptions{}, dir, f, last)
 }
 
-// WriteWith is Write with the mode, owner and warnings of a Replacer. source is that of the files in dir, which decides
-// whether a folder without keys deletes them.
-func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source lineage.Source) (c Changes, err error) {
+// WriteOptions are the options of WriteWith.
+type WriteOptions struct {
+	Replacer durable.Replacer // for the mode, the owner and warnings
+	Source   lineage.Source   // of the files in the directory; it decides whether a folder without keys deletes them
+	Trial    Trial            // unless it is zero, DirectoryUndo can take the changes back
+}
+
+// WriteWith is Write with options.
+func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, err error) {
 	files, err := f.files()
 	if err != nil {
 		return c, err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := o.Replacer.MkdirAll(dir); err != nil {
 		return c, err
 	}
 	root, err := os.OpenRoot(dir)
@@ -69,7 +75,7 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source li
 	if err != nil && !first {
 		return c, fmt.Errorf("%s: %w", dir, err)
 	}
-	old, err := earlierFiles(root, s, first, f, last, source)
+	old, err := earlierFiles(root, s, first, f, last, o.Source)
 	if err != nil {
 		return c, fmt.Errorf("%s: %w", dir, err)
 	}
@@ -89,6 +95,15 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source li
 		wanted[file] = true
 	}
 	mine := slices.Sorted(maps.Keys(wanted))
+	obsolete := slices.DeleteFunc(slices.Clone(old), func(file string) bool { return wanted[file] })
+
+	undo, err := DirectoryUndo(dir).begin(root, o.Trial)
+	if err == nil {
+		err = undo.save(slices.Concat([]string{StateFile}, directoriesOf(obsolete), obsolete))
+	}
+	if err != nil {
+		return c, err
+	}
 
 	// Until all files are written, the state file marks the copy as incomplete, and lists all files that it may have.
 	marked := false
@@ -109,11 +124,7 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source li
 	if err := checkCase(root, mine); err != nil {
 		return c, err
 	}
-	directories := map[string]bool{}
-	for _, file := range old {
-		if wanted[file] {
-			continue
-		}
+	for _, file := range obsolete {
 		if err := mark(); err != nil {
 			return c, err
 		}
@@ -122,22 +133,22 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source li
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return c, err
 		}
-		directories[path.Dir(file)] = true
 	}
-	removeEmpty(root, directories)
-	b := batch{root: root, replacer: r, each: !canSyncFiles}
+	removeEmpty(root, undo, obsolete, mine)
+	b := batch{root: root, replacer: o.Replacer, each: !canSyncFiles}
 	defer b.discard()
-	for _, key := range f.Names() {
+	outdated := slices.DeleteFunc(f.Names(), func(key string) bool {
 		file, value := files[key], f.Keys[key].Value
-		if written[key] == file && bytes.Equal(last.Keys[key].Value, value) && untouched(root, file, len(value), since) {
-			continue
+		isKnown := written[key] == file && bytes.Equal(last.Keys[key].Value, value) && untouched(root, file, len(value), since)
+		return isKnown || b.holds(file, value)
+	})
+	if len(outdated) > 0 {
+		if err := mark(); err != nil {
+			return c, err
 		}
-		if err := b.stage(file, value, mark); err != nil {
-			return c, fmt.Errorf("the file for key %q: %w", key, err)
+		if c.Written, err = b.replace(undo, f, outdated, files); err != nil {
+			return c, err
 		}
-	}
-	if c.Written, err = b.commit(); err != nil {
-		return c, err
 	}
 	if marked || s.Incomplete { // the files must be durable before the state says that they are complete
 		if err := syncFiles(root); err != nil {
@@ -145,6 +156,26 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source li
 		}
 	}
 	return c, writeState(root, f, mine, false)
+}
+
+// replace writes the files of some keys, and returns how many it has written.
+func (b *batch) replace(undo *journal, f Folder, keys []string, files map[string]string) (int, error) {
+	paths := make([]string, len(keys))
+	for i, key := range keys {
+		paths[i] = files[key]
+	}
+	if err := undo.save(directoriesOf(paths)); err != nil {
+		return 0, err
+	}
+	for _, key := range keys {
+		if err := b.stage(files[key], f.Keys[key].Value); err != nil {
+			return 0, fmt.Errorf("the file for key %q: %w", key, err)
+		}
+	}
+	if err := undo.save(paths); err != nil { // after stage, which would warn of the new hard links
+		return 0, err
+	}
+	return b.commit()
 }
 
 // Missing reports whether a file that Write has made for the folder no longer exists.
@@ -181,20 +212,41 @@ func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder, so
 		_, err := root.Lstat(file)
 		return err == nil
 	}
-	gap := lineage.Gap{Missing: len(f.Keys) == 0 && slices.ContainsFunc(files, exists), Source: source}
+	gap := lineage.Gap{Missing: lineage.Overlap{Stored: len(f.Keys)}.IsMissing() && slices.ContainsFunc(files, exists), Source: source}
 	if err == nil && gap.Decide() != lineage.Apply {
 		err = ErrNoKeys
 	}
 	return files, err
 }
 
-// removeEmpty removes directories that have become empty, and those above them.
-func removeEmpty(root *os.Root, directories map[string]bool) {
-	for dir := range directories {
-		for dir != "." && root.Remove(dir) == nil { // fails unless it is empty
-			dir = path.Dir(dir)
+// removeEmpty removes the directories that the deletion of some files has emptied, unless a wanted file needs them.
+func removeEmpty(root *os.Root, undo *journal, deleted, wanted []string) {
+	if len(deleted) == 0 {
+		return
+	}
+	needed := directoriesOf(wanted)
+	for _, dir := range slices.Backward(directoriesOf(deleted)) {
+		_, isNeeded := slices.BinarySearch(needed, dir)
+		if !isNeeded && isEmpty(root, dir) && !undo.setAside(dir) {
+			_ = root.Remove(dir) // an empty directory is harmless
 		}
 	}
+}
+
+func isEmpty(root *os.Root, dir string) bool {
+	entries, err := fs.ReadDir(root.FS(), dir)
+	return err == nil && len(entries) == 0
+}
+
+// directoriesOf returns the directories above some files, sorted, so that each precedes those in it.
+func directoriesOf(files []string) []string {
+	all := map[string]bool{}
+	for _, file := range files {
+		for dir := path.Dir(file); dir != "." && !all[dir]; dir = path.Dir(dir) {
+			all[dir] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(all))
 }
 
 // filesBelow returns the files below a directory, and the files and directories that it skips, except those of Git and kvorum.

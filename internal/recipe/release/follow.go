@@ -37,6 +37,7 @@ type Content struct {
 	Release   int64 // 0 if the folder has none
 	Candidate bool
 	Lineage   lineage.ID // of the store; zero if it is unknown
+	Outline   Outline
 }
 
 // Handler is the program's side of Follow.
@@ -55,15 +56,17 @@ type Handler struct {
 	// Accepted, if not nil, receives each content that has passed Apply and Health, unless it is a candidate.
 	Accepted func(Content)
 
-	// Kept has the Keys that the program already has of the folder, if any, and their Lineage.
+	// Kept has the Keys that the program already has of the folder, if any, with their Lineage and Outline.
 	Kept Content
 
-	// Withheld, if not nil, is called instead of Apply if the folder is empty, and the program's keys may not have been deleted.
+	// Withheld, if not nil, is called instead of Apply if the folder lacks the program's keys, and may not have deleted them.
 	Withheld func(error)
 
 	// Failed, if not nil, receives the errors that Follow outlasts, and Slow those of callbacks that take too long.
 	// Both may be called concurrently.
 	Failed, Slow func(error)
+
+	HasPanicked func() bool // see Follower
 }
 
 const (
@@ -79,6 +82,14 @@ const (
 
 // ErrEmptyStore means that a folder has no keys, although the store has not deleted those that a machine has.
 var ErrEmptyStore = errors.New("the folder has no keys, and the store was replaced or has never had any")
+
+// errLost returns the reason for withholding a folder with some number of keys.
+func errLost(keys int) error {
+	if keys == 0 {
+		return ErrEmptyStore
+	}
+	return ErrLostRelease
+}
 
 // Follow delivers the folder to a program, and reports the results, until ctx ends or the user may not read the folder.
 // A machine without a name sends no reports, and needs no other permission.
@@ -96,6 +107,7 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	t := &Target{Name: cmp.Or(m.Target, f.Prefix), Prefixes: []string{f.Prefix}, Apply: p.apply, Done: p.done}
 	t.ApplyTimeout = cmp.Or(h.ApplyTimeout, DefaultApplyTimeout)
 	if p.hasKeys {
+		t.Kept = h.Kept.Outline
 		t.held = held{keys: map[string][]byte{}, lineageID: h.Kept.Lineage}
 		for name, value := range h.Kept.Keys {
 			t.held.keys[f.Prefix+name] = value
@@ -109,6 +121,7 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	}
 	follower := Follower{
 		Targets: []*Target{t}, Machine: m.Name, Tags: m.Tags, Settle: DefaultSettle, Failed: p.failed, Reported: p.reported,
+		HasPanicked: h.HasPanicked,
 	}
 	if err := follower.Prepare(); err != nil {
 		return err
@@ -162,6 +175,7 @@ func needsGrant(denial error, permission string, subject grant.Subject) error {
 
 func (p *program) contentOf(s *Snapshot) Content {
 	c := Content{Keys: map[string][]byte{}, Revision: s.Revision, Release: s.Release, Candidate: s.IsCandidate(), Lineage: s.Lineage}
+	c.Outline = s.Outline
 	for key, value := range s.Keys {
 		c.Keys[key[len(p.prefix):]] = value
 	}
@@ -175,7 +189,7 @@ func (p *program) apply(ctx context.Context, s *Snapshot) (Effect, error) {
 	}
 	if p.hasKeys && !s.IsCandidate() {
 		if keep, err := s.Keeps(ctx, lineage.UnknownSource); keep {
-			err = cmp.Or(err, ErrEmptyStore)
+			err = cmp.Or(err, errLost(len(s.Keys)))
 			p.Withheld(err)
 			return Effect{}, err
 		}

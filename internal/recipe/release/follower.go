@@ -64,6 +64,9 @@ type Follower struct {
 	// Reported receives the result of each attempt to send a report, except during an outage. It is required with Machine.
 	Reported func(r machines.Report, err error, onlyShared bool)
 
+	// HasPanicked, if not nil, reports whether a panic of another goroutine has ended the context of Run.
+	HasPanicked func() bool
+
 	source   *source
 	reporter *reporter // nil without Machine
 }
@@ -93,12 +96,15 @@ type Target struct {
 	IsDue  func() bool // if not nil, it is polled, and requests an attempt
 	Denied func(error) // if not nil, it is called when the user turns out to lack the grant on the releases
 
+	Kept Outline // of the data that an earlier process has left
+
 	participant *Participant // nil if it ignores releases
 
 	// Owned by Run.
 	attempted bool
-	hasPassed bool      // Health has succeeded since Apply last installed something
-	again     time.Time // the time of the next attempt; zero: none
+	last      assignment // of the latest attempt, which may still be running
+	hasPassed bool       // Health has succeeded since Apply last installed something
+	again     time.Time  // the time of the next attempt; zero: none
 	held      held
 
 	mu struct {
@@ -129,17 +135,22 @@ func (f *Follower) Prepare() (err error) {
 // Touch requests an attempt of a target within a delay, for a reason other than its keys. It is safe for concurrent use.
 func (f *Follower) Touch(t *Target, delay time.Duration) { f.source.touch(t, delay) }
 
-// Run follows the store until ctx ends, or until Failed or Done returns an error. It then withdraws the reports. The
-// timeout limits each request.
+// Run follows the store until ctx ends, or until Failed or Done returns an error. It then withdraws the reports, except
+// after a panic. The timeout limits each request.
 func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Duration) error {
 	for _, t := range f.Targets {
 		if !f.IgnoresReleases && len(t.Prefixes) > 0 {
 			t.participant = Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}.Participant(f.Machine)
+			t.held.outline = t.Kept
 		}
 	}
-	if f.reporter != nil {
-		defer f.reporter.start(ctx, store, timeout)()
+	if f.reporter == nil {
+		return f.follow(ctx, store, timeout)
 	}
+	return f.reporter.during(ctx, store, timeout, func() error { return f.follow(ctx, store, timeout) })
+}
+
+func (f *Follower) follow(ctx context.Context, store coord.Store, timeout time.Duration) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	// A view that fails ends the loop, but not a callback that is running.
@@ -241,6 +252,7 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 // attempt delivers a snapshot to a target, reports the result, and schedules the next attempt.
 func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 	t := f.Targets[index]
+	t.last = s.assignment
 	restored := t.held.receive(s)
 	s.Reset = s.Reset || (s.Source == lineage.OtherSource && len(s.Keys) == 0) // also once the held keys were restored
 	broken, failure := f.try(ctx, index, s)
@@ -290,6 +302,9 @@ func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool
 	}
 	if t.participant != nil && (effect.Installed || err == nil) {
 		t.participant.installed = s.Release
+	}
+	if err == nil && !s.IsCandidate() {
+		t.held.outline = s.Outline
 	}
 	if err != nil || t.Health == nil {
 		return effect.Broken && err != nil, err

@@ -15,8 +15,8 @@ import (
 const (
 	healthPause = 250 * time.Millisecond // between the health checks within Target.HealthGrace
 
-	// slowHealth is how long a health check without a timeout may delay newer content. If every change ended it at
-	// once, no check would finish in a folder that changes often.
+	// slowHealth is how long a health check without a timeout, or its grace, may delay newer content.
+	// If every change ended it at once, no check would finish in a folder that changes often.
 	slowHealth = services.DefaultTTL
 )
 
@@ -36,7 +36,15 @@ func (f *Follower) checkHealth(ctx context.Context, t *Target, s *Snapshot) erro
 		if err == nil || time.Since(began) >= grace || !pause.For(ctx, healthPause) {
 			return err
 		}
+		if time.Since(began) >= slowHealth && f.isSuperseded(t, s) { // a long grace must not delay a repair
+			return errSuperseded
+		}
 	}
+}
+
+// isSuperseded reports whether newer content waits for the attempt of a snapshot.
+func (f *Follower) isSuperseded(t *Target, s *Snapshot) bool {
+	return f.source.hasNewer(s) || (t.participant != nil && t.participant.offersOther(s.Release))
 }
 
 // callHealth calls Health once, until its timeout, or else until newer content waits for it.
@@ -52,7 +60,7 @@ func (f *Follower) callHealth(ctx context.Context, t *Target, s *Snapshot) error
 	defer cancel(nil)
 	wg.Go(func() {
 		for delay := slowHealth; pause.For(ctx, delay); delay = HealthInterval {
-			if f.source.hasNewer(s) || (t.participant != nil && t.participant.offersOther(s.Release)) {
+			if f.isSuperseded(t, s) {
 				cancel(errSuperseded)
 			}
 		}

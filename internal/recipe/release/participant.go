@@ -62,6 +62,7 @@ func (a assignment) trial(err error, broken bool) machines.Trial {
 // A Selection is the configuration that a machine must use, relative to its copy of the folder.
 type Selection struct {
 	assignment
+	head                      // of the folder; a candidate lies over its release
 	Changes map[string][]byte // by name; nil deletes a key. It is shared, and must not be modified
 }
 
@@ -347,7 +348,7 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 		}
 		p.pages, p.changes = d.pages, changes
 	}
-	return Selection{d.assignment, p.changes}, nil
+	return Selection{d.assignment, s.head, p.changes}, nil
 }
 
 // Record adds the result of applying a selection to a report. If a candidate has failed, the caller must call Select

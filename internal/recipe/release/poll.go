@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"net/http"
 	"sync"
 	"time"
 
@@ -19,7 +18,6 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Poll is one long poll of a machine that keeps no connection. It reports the result of the previous response.
@@ -130,16 +128,15 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if !ok {
 			continue
 		}
-		gap := lineage.Gap{Missing: len(folder.kvs) == 0 && last.keys > 0}
-		isLost, err := keeps(gap, func() (bool, error) { return f.hasHad(ctx, last) })
+		isLost, err := f.hasLost(ctx, last, folder, s.head)
 		if err != nil {
 			return Content{}, "", err
 		}
 		report := report
 		if isLost && len(d.pages) == 0 {
-			report.Record(revision, 0, ErrEmptyStore, false)
+			report.Record(revision, int64(len(folder.kvs)), errLost(len(folder.kvs)), false)
 		} else if isLost { // the revision of the version means nothing in this store
-			report.Revision, report.Seen, report.Keys = revision, revision, 0
+			report.Revision, report.Seen, report.Keys = revision, revision, int64(len(folder.kvs))
 		}
 		report.Trying = d.isNew
 		isOwner, err := f.send(ctx, sender, report, p.Stopping)
@@ -177,8 +174,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 			continue
 		}
 		if withheld {
-			return Content{}, "", coord.Errorf(http.StatusConflict,
-				"%v: keep the last content, or poll without a version to accept the empty folder", ErrEmptyStore)
+			return Content{}, "", errWithheld(len(folder.kvs), "a version")
 		}
 		if next.matches(last) {
 			next = last
@@ -193,7 +189,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		for _, pair := range folder.kvs {
 			keys[string(pair.Key[len(f.Prefix):])] = pair.Value
 		}
-		Selection{a, changes}.layOver(keys, "", func(string) bool { return true })
+		Selection{Changes: changes}.layOver(keys, "", func(string) bool { return true })
 		return Content{Keys: keys, Revision: next.revision, Release: a.Release, Candidate: a.IsCandidate()}, next.String(), nil
 	}
 }
@@ -246,23 +242,6 @@ func (v version) after(a assignment, folder polledRange, revision int64) version
 func (v version) matches(earlier version) bool {
 	earlier.digest = cmp.Or(earlier.digest, v.digest)
 	return v == earlier
-}
-
-// hasHad reports whether the store has had the keys of a version. After a compaction that is no longer known, and is assumed:
-// the version of an idle poller is often older than the history.
-func (f Folder) hasHad(ctx context.Context, v version) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
-	defer cancel()
-	then := kv.Prefix(f.Prefix)
-	then.Revision, then.CountOnly = v.revision, true
-	r, err := f.Store.KV.Range(ctx, then)
-	switch {
-	case coord.Is(err, rpctypes.ErrFutureRev):
-		return false, nil
-	case coord.Is(err, rpctypes.ErrCompacted):
-		return true, nil
-	}
-	return r.GetCount() == v.keys, err
 }
 
 // sharedChanges loads changes once for all polls. Each poll still checks its own permission.

@@ -157,6 +157,9 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 		return &UnfinishedError{current.Release, conflictf("complete or undo it before the next release")}
 	case isCurrent && !isUnfinished && len(p.Changes) == 0:
 		p.record, p.result.Unchanged = current, true
+		if err := p.adoptDrift(ctx); err != nil {
+			return err
+		}
 		return p.updateMergeBase(ctx)
 	}
 
@@ -317,13 +320,22 @@ func (p *publisher) saveDrift(ctx context.Context) error {
 	}
 	ops := []kv.Op{p.folder.putRecord(r)}
 	if len(b.Unwritten) == 0 { // otherwise machines still need the head
-		ops = append(ops, kv.Put(p.folder.key(headKey), encode(head{Current: r.Number}), 0))
+		ops = append(ops, kv.Put(p.folder.key(headKey), encode(head{Current: r.Number, DriftOnly: !b.hasRelease()}), 0))
 	}
 	if _, err := p.commit(ctx, &pb.TxnRequest{Success: ops}); err != nil {
 		return err
 	}
 	b.Current, b.current, p.result.Saved = r.Number, b.edited, r.Number
 	return nil
+}
+
+// adoptDrift makes the current release count as promoted, once a user has asked for a release with its content.
+func (p *publisher) adoptDrift(ctx context.Context) error {
+	if !p.base.DriftOnly {
+		return nil
+	}
+	_, err := p.commit(ctx, &pb.TxnRequest{}, kv.Put(p.folder.key(headKey), encode(head{Current: p.base.Current}), 0))
+	return err
 }
 
 // promote writes the folder. Its first transaction makes the release current. Until its last, the head names the

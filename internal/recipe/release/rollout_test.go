@@ -136,6 +136,53 @@ func TestRollout_RetriesElsewhereAfterAMachineHasLeft(t *testing.T) {
 	})
 }
 
+func TestRollout_ExcusesOnlyOneDeparture(t *testing.T) {
+	for name, departures := range map[string][][]string{ // by attempt
+		"of two machines in turn": {{"m1"}, {"m2"}},
+		"of one machine twice":    {{"m1"}, {"m1"}},
+		"of two machines at once": {{"m1", "m2"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFolder(t, func(t *testing.T, f fixture) {
+				f.publish("a=1")
+				spared, stages := f.follow("m3"), fmt.Sprint(len(departures[0]), ",100%")
+				for _, names := range departures {
+					var leaving []*agent
+					for _, name := range names {
+						leaving = append(leaving, f.follow(name))
+					}
+					end := f.start("a=2", stages)
+					for _, m := range leaving {
+						m.stop()
+					}
+					wantError(t, end(), "it has stopped reporting")
+				}
+				wantError(t, f.start("a=2", stages)(), "has tried the same changes")
+				equal(t, spared.history(), "a=1")
+			})
+		})
+	}
+}
+
+func TestRollout_NeverToleratesAPanic(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		f.follow("m1")
+		go func() {
+			defer func() { _ = recover() }()
+			_ = f.Follow(t.Context(), Machine{Name: "m2"}, Handler{Apply: func(_ context.Context, c Content) error {
+				if c.Candidate {
+					panic("division by zero")
+				}
+				return nil
+			}})
+		}()
+		time.Sleep(time.Second)
+		_, err := f.startTolerant("a=2", "1,100%", "1")()
+		wantError(t, err, "m2: its process has panicked")
+	})
+}
+
 func TestRollout_RemembersAnErrorWhenTheMachineLeavesDuringARetry(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.publish("a=1")

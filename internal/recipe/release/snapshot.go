@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -20,7 +21,10 @@ type Snapshot struct {
 	Source   lineage.Source // of the target's data, as far as this process has seen it
 	Reset    bool           // the keys were read again since the last snapshot
 	Err      error          // the selection could not be read, so Apply must not use the keys
+	Outline  Outline        // for Target.Kept of a later process; zero for a candidate
 
+	isMissing     bool     // see lineage.Overlap
+	absent        []uint32 // the checksums of the held release's keys that the snapshot lacks
 	target        *Target
 	count         int64 // the number of keys with the target's prefixes, including unselected ones
 	replaced      bool  // the keys were read from another cluster, or from a restored one
@@ -33,6 +37,7 @@ type Snapshot struct {
 type held struct {
 	keys      map[string][]byte // nil if there are none, or if they are unknown
 	lineageID lineage.ID        // of the store that had them
+	outline   Outline           // of what is installed, even if that is not healthy
 	source    lineage.Source
 	displaced bool // a candidate was tried since
 }
@@ -46,18 +51,37 @@ func (h *held) receive(s *Snapshot) (restored bool) {
 		h.source = lineage.OtherSource
 	}
 	h.source = cmp.Or(h.source, lineage.SourceOf(h.lineageID, s.Lineage))
+	if len(s.Keys) > 0 { // for an empty folder, each target has its own record
+		h.source = cmp.Or(h.source, lineage.SourceOf(h.outline.Lineage, s.Lineage))
+	}
+	h.compare(s)
 	// A candidate does not show that the folder has keys. But a target that knows no earlier ones has only the folder to go back to.
-	if len(s.Keys) > 0 && (!s.IsCandidate() || (h.source == lineage.UnknownSource && h.keys == nil)) {
+	knowsNothing := h.source == lineage.UnknownSource && h.keys == nil && h.outline.IsZero()
+	if !s.isMissing && (!s.IsCandidate() || knowsNothing) {
 		h.source = lineage.SameSource
 	}
 	s.Source = h.source
 
-	gap := lineage.Gap{Missing: len(s.Keys) == 0 && h.keys != nil, Source: h.source}
+	gap := lineage.Gap{Missing: s.isMissing && h.keys != nil, Source: h.source}
 	restored = h.displaced && !s.IsCandidate() && s.Err == nil && gap.Decide() != lineage.Apply
 	if restored {
-		s.Keys, s.Lineage = h.keys, h.lineageID
+		s.Keys, s.Lineage, s.Outline, s.isMissing = h.keys, h.lineageID, h.outline, false
 	}
 	return restored
+}
+
+// compare sets the outline of a snapshot, and what it lacks.
+func (h *held) compare(s *Snapshot) {
+	overlap := lineage.Overlap{Stored: len(s.Keys), HasRelease: s.hasRelease()}
+	if !s.IsCandidate() {
+		s.absent = h.outline.absentFrom(s.Keys)
+		overlap.Released, overlap.Common = len(h.outline.Keys), len(h.outline.Keys)-len(s.absent)
+		// A copy remains a release while the releases are unreadable, as they may be in a new store before the keys are read there.
+		if wasRelease := !h.outline.IsZero() && h.outline.Lineage == s.Lineage; wasRelease || s.hasRelease() {
+			s.Outline = outlineOf(s.Lineage, s.Keys)
+		}
+	}
+	s.isMissing = overlap.IsMissing()
 }
 
 // record notes the result of an attempt.
@@ -66,7 +90,7 @@ func (h *held) record(s *Snapshot, failure error) {
 	case s.IsCandidate():
 		h.displaced = true
 	case failure == nil && len(s.Keys) > 0:
-		*h = held{keys: s.Keys, lineageID: s.Lineage, source: h.source}
+		*h = held{keys: s.Keys, lineageID: s.Lineage, outline: s.Outline, source: h.source}
 	case failure == nil && h.source != lineage.OtherSource:
 		*h = held{source: h.source}
 	}
@@ -75,11 +99,15 @@ func (h *held) record(s *Snapshot, failure error) {
 // Keeps reports whether a target that has data keeps it instead of applying the snapshot. recorded is the source of that data
 // according to an earlier process. If neither knows it, Keeps searches the history: the folder may also be mistyped.
 func (s *Snapshot) Keeps(ctx context.Context, recorded lineage.Source) (bool, error) {
-	return keeps(lineage.Gap{Missing: len(s.Keys) == 0, Source: cmp.Or(s.Source, recorded)}, func() (bool, error) {
+	return keeps(lineage.Gap{Missing: s.isMissing, Source: cmp.Or(s.Source, recorded)}, func() (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout)
 		defer cancel()
+		isGone := s.target.selects
+		if len(s.Keys) > 0 {
+			isGone = func(key string) bool { return slices.Contains(s.absent, checksumOf(key)) }
+		}
 		for _, prefix := range s.target.Prefixes {
-			found, err := view.HasHistory(ctx, s.store, prefix, s.target.selects)
+			found, err := view.HasHistory(ctx, s.store, prefix, isGone)
 			if err != nil {
 				return false, fmt.Errorf("checking whether %q has had keys: %w", prefix, err)
 			}

@@ -17,7 +17,13 @@ import (
 type head struct {
 	Current   int64  `json:"current"`
 	Unwritten []blob `json:"unwritten,omitempty"` // the pages of its changes, while several transactions write them
+
+	// DriftOnly says that all releases so far only record edits. The first rollout adds such a release, even if it fails.
+	DriftOnly bool `json:"drift_only,omitempty"`
 }
+
+// hasRelease reports whether a release of the folder has been promoted.
+func (h head) hasRelease() bool { return h.Current != 0 && !h.DriftOnly }
 
 // rollout is the value of state/rollout.
 type rollout struct {

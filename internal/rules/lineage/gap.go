@@ -28,12 +28,33 @@ func SourceOf(recorded, now ID) Source {
 // everything was deleted, and would erase the configuration and the instances of a whole fleet within a second. So the
 // absence of data counts as a deletion only in a store that has had the data.
 type Gap struct {
-	Missing bool // the copy has data, of which the store has nothing
+	Missing bool // the copy has data that the store lacks; for a folder, see Overlap
 	Source  Source
 
 	// Renewal is the time within which the owner of the data writes it again to a new store. It is zero if the data has no
 	// such owner, as a folder. Waited is how long the store has been reachable without that write.
 	Renewal, Waited time.Duration
+}
+
+// An Overlap compares the keys of a folder with those of a copy that has some.
+type Overlap struct {
+	Stored     int  // the number of keys in the store
+	HasRelease bool // the store has a release of this same folder
+
+	// Released is the number of keys in the copy if that is a release, and otherwise 0. The store has Common of them.
+	Released, Common int
+}
+
+// IsMissing is Gap.Missing for a folder. Programs and other teams keep writing after the loss of a store, so a few keys do
+// not show that a released folder is back. Without releases, nothing tells them from its intended content.
+func (o Overlap) IsMissing() bool {
+	switch {
+	case o.Stored == 0:
+		return true
+	case o.Released == 0, o.HasRelease:
+		return false
+	}
+	return 2*o.Common <= o.Released
 }
 
 // A Verdict says what a copy does with the content of a store.

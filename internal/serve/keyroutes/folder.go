@@ -1,6 +1,7 @@
 package keyroutes
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -16,10 +18,14 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 // folderBytesMax limits the keys and values of a folder.
 const folderBytesMax = 16 << 20
+
+// storeTimeout limits each request that a poll makes through package release.
+const storeTimeout = 7 * time.Second
 
 var errNoPrefix = coord.Invalid("prefix", "is required, for example /config/")
 
@@ -38,13 +44,39 @@ func (m Module) pollFolder(r *coord.Request) (_ any, err error) {
 	if poll.Since, poll.Wait, err = r.LongPoll(); err != nil {
 		return nil, err
 	}
-	fields, revision, err := m.polls.Do(r.Context(), r.Store, poll)
+	hadKeys, err := r.Bool("had_keys")
+	if err != nil {
+		return nil, err
+	}
+	fields, revision, err := m.awaitFolder(r, poll, hadKeys)
 	if err != nil {
 		return nil, explainSize(err)
 	}
 	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(revision, 10))
 	head := fmt.Appendf(nil, `{"revision":%d,`, revision)
 	return coord.Response{ContentType: "application/json", Body: head, Tail: fields}, nil
+}
+
+var emptyFolder = encodeFolder("", nil)
+
+// awaitFolder is Polls.Do, but withholds the empty folder of a store that has replaced the client's. It then waits for keys for
+// the rest of the time, so that a client that repeats the poll at once causes no load.
+func (m Module) awaitFolder(r *coord.Request, poll view.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
+	deadline := time.Now().Add(poll.Wait)
+	fields, revision, err = m.polls.Do(r.Context(), r.Store, poll)
+	if err != nil || poll.Since == 0 || !bytes.Equal(fields, emptyFolder) {
+		return fields, revision, err
+	}
+	lost := release.Folder{Store: r.Store, Prefix: poll.Key, Timeout: storeTimeout}.CheckEmpty(r.Context(), poll.Since, hadKeys)
+	if !errors.As(lost, new(*coord.Error)) {
+		return fields, revision, lost
+	}
+	poll.Since, poll.Wait = revision, max(0, time.Until(deadline))
+	fields, revision, err = m.polls.Do(r.Context(), r.Store, poll)
+	if err == nil && bytes.Equal(fields, emptyFolder) {
+		err = lost
+	}
+	return fields, revision, err
 }
 
 // encodeFolder returns the rest of an apiclient.Folder after its revision. It is the same for as long as the keys are.

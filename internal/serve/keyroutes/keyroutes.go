@@ -73,10 +73,16 @@ func (m Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "GET /api/v1/folder", Name: "getFolder", Summary: "Read a folder, or wait until it changes",
-			Parameters: []coord.Parameter{coord.Text("prefix", "Key prefix.").Required(), coord.Since, coord.Wait},
-			Serve:      m.pollFolder, Needs: folderNeeds, Returns: apiclient.Folder{},
-			Headers:  []coord.Parameter{coord.PollRevision},
-			Statuses: map[int]string{413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges is reached."},
+			Parameters: []coord.Parameter{
+				coord.Text("prefix", "Key prefix.").Required(), coord.Since, coord.Wait,
+				coord.Boolean("had_keys", "The folder had keys at the revision since. It helps to tell a lost store from a deletion."),
+			},
+			Serve: m.pollFolder, Needs: folderNeeds, Returns: apiclient.Folder{},
+			Headers: []coord.Parameter{coord.PollRevision},
+			Statuses: map[int]string{
+				409: "The folder is empty because the store was replaced. Keep the last keys.",
+				413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges is reached.",
+			},
 		},
 		m.machineRoute(),
 	})

@@ -31,7 +31,7 @@ func (m Module) machineRoute() coord.Route {
 		},
 		Serve: m.pollAsMachine, Needs: machineNeeds, Returns: apiclient.Configuration{},
 		Statuses: map[int]string{
-			409: "The folder is empty, and this store has never had the keys of the version.",
+			409: "The folder lacks the keys of the version, and this store has never had them.",
 			413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges or a quota is reached.",
 		},
 	}
@@ -44,7 +44,7 @@ func machineNeeds(r *coord.Request) []grant.Grant {
 }
 
 func (m Module) pollAsMachine(r *coord.Request) (any, error) {
-	f := release.Folder{Store: r.Store, Prefix: r.Params.Get("prefix"), Timeout: 7 * time.Second}
+	f := release.Folder{Store: r.Store, Prefix: r.Params.Get("prefix"), Timeout: storeTimeout}
 	machine := release.Machine{Name: r.Params.Get("machine"), Target: r.Params.Get("target"), Tags: r.Params["tag"]}
 	if f.Prefix == "" {
 		return nil, errNoPrefix

@@ -1,0 +1,71 @@
+package syncdir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+)
+
+// An output that is the copy of a release stores its release.Outline, so that a later process protects it too. A rendered
+// file has an attribute, for the reason given at originAttribute.
+const outlineFile, outlineAttribute = ".kvorum-release", "user.kvorum.release"
+
+// loadOutline returns the first outline that an output has stored. A damaged one counts as none.
+func (j *job) loadOutline() release.Outline {
+	for _, o := range j.outputs {
+		var outline release.Outline
+		if json.Unmarshal(o.outline(), &outline) == nil {
+			return outline
+		}
+	}
+	return release.Outline{}
+}
+
+func (j *job) storeOutline(outline release.Outline) (err error) {
+	var text []byte
+	if !outline.IsZero() {
+		text, _ = json.Marshal(outline) // numbers always encode
+	}
+	for _, o := range j.outputs {
+		err = errors.Join(err, o.setOutline(text))
+	}
+	return err
+}
+
+func (d *directory) outlinePath() string { return filepath.Join(d.name, outlineFile) }
+
+func (d *directory) outline() []byte {
+	text, _ := os.ReadFile(d.outlinePath())
+	return text
+}
+
+func (d *directory) setOutline(text []byte) error {
+	if text != nil {
+		return folder.WriteNote(d.name, outlineFile, text)
+	}
+	if err := os.Remove(d.outlinePath()); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+func (f *file) outline() []byte { return []byte(durable.Attribute(f.name, outlineAttribute)) }
+
+func (f *file) setOutline(text []byte) error {
+	if !f.noop {
+		durable.SetAttribute(f.name, outlineAttribute, string(text))
+	}
+	return nil
+}
+
+// overrideHint says how to give up the copy of a release that the store has lost.
+func (j *job) overrideHint() string {
+	return fmt.Sprintf(`To use the keys below %s as they are, release them with "apply --message", or run this sync once without --report.`, j.from())
+}

@@ -1,0 +1,222 @@
+package syncdir
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	sh "github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+// Some of these keys are folders of others, so files become directories and vice versa.
+var drawnNames = []string{"a", "b", "d", "d/x", "d/y", "d/e/x", "f/x", "f/y", "g/h/x"}
+
+// A host is a site whose machine has a directory and a template on a disk that outlasts its processes.
+type host struct {
+	*site
+	random *rand.Rand
+	dir    string
+	loaded []string // the files at the last reload
+}
+
+func (h *host) agent(template string) func(context.Context) {
+	o := options{report: true, machine: "m", reload: "reload", templates: []string{template + ":" + h.dir + "/conf"}}
+	sy := &syncer{cmd: &cobra.Command{}, options: o}
+	sy.cmd.SetErr(io.Discard)
+	sy.shell = &shell{output: io.Discard, logf: sy.logf}
+	must(h.t, sy.configure([]string{h.Prefix, h.dir + "/etc"}))
+	reload := func(context.Context, string) error {
+		h.loaded = h.contents()
+		return nil
+	}
+	return func(ctx context.Context) { _ = sy.follower.Run(sh.WithRunner(ctx, reload), h.Store, h.Timeout) }
+}
+
+func (h *host) walk(visit func(name string, info fs.FileInfo)) {
+	must(h.t, filepath.Walk(h.dir, func(name string, info fs.FileInfo, err error) error {
+		if err == nil && name != h.dir {
+			visit(name, info)
+		}
+		return err
+	}))
+}
+
+// contents returns what a service reads.
+func (h *host) contents() (files []string) {
+	h.walk(func(name string, _ fs.FileInfo) {
+		if text, _ := os.ReadFile(name); !strings.Contains(name[len(h.dir):], "/.") {
+			files = append(files, fmt.Sprintf("%s %q", name[len(h.dir):], text))
+		}
+	})
+	return files
+}
+
+// inventory adds the hidden files, modes, owners, and the inodes of directories.
+func (h *host) inventory() []string {
+	lines := h.contents()
+	h.walk(func(name string, info fs.FileInfo) {
+		stat := info.Sys().(*syscall.Stat_t)
+		line := fmt.Sprintf("%s %v %d:%d", name[len(h.dir):], info.Mode(), stat.Uid, stat.Gid)
+		if info.IsDir() {
+			line += fmt.Sprint(" inode ", stat.Ino)
+			open, err := os.Open(name) // keeps the number from being reused
+			must(h.t, err)
+			h.t.Cleanup(func() { open.Close() })
+		}
+		lines = append(lines, line)
+	})
+	return lines
+}
+
+// tamper does what an administrator does by hand, also at names that a candidate may use.
+func (h *host) tamper() {
+	for _, create := range []func(){ // each fails if the name is in use
+		func() { _ = os.Mkdir(h.dir+"/etc/g", 0o750) },
+		func() { _ = os.Symlink("elsewhere", h.dir+"/etc/f/y") },
+		func() { _ = syscall.Mknod(h.dir+"/etc/b", syscall.S_IFREG|0o600, 0) },
+	} {
+		if h.random.IntN(2) == 0 {
+			create()
+		}
+	}
+	h.walk(func(name string, info fs.FileInfo) {
+		if info.Mode().Type() == fs.ModeSymlink || strings.HasPrefix(info.Name(), ".") {
+			return
+		}
+		must(h.t, os.Chmod(name, 0o700|fs.FileMode(h.random.IntN(0o100))))
+		if os.Getuid() == 0 {
+			must(h.t, os.Chown(name, h.random.IntN(3), h.random.IntN(3)))
+		}
+	})
+}
+
+// propose plans to replace the folder with random keys.
+func (h *host) propose(version int) release.Proposal {
+	values := map[string][]byte{"version": fmt.Append(nil, version)}
+	for _, name := range drawnNames {
+		if n := h.random.IntN(4); n < 2 {
+			values[name] = fmt.Append(nil, n)
+		}
+	}
+	stored, err := h.Store.KV.Range(h.t.Context(), kv.Prefix(h.Prefix))
+	must(h.t, err)
+	var keys []plan.Key
+	for _, pair := range stored.Kvs {
+		keys = append(keys, plan.Key{Name: string(pair.Key), Value: pair.Value, Revision: pair.ModRevision})
+	}
+	target := plan.Target{Folder: plan.Folder{Prefix: h.Prefix, Keys: plan.List(keys)}}
+	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, target, plan.ApplyOptions{Prune: true})
+	must(h.t, err)
+	h.t.Logf("version %d has %v", version, slices.Sorted(maps.Keys(values)))
+	return release.Proposal{Changes: planned.Changes, Revision: stored.Header.Revision, Message: "why", Limit: time.Minute}
+}
+
+// try rolls a random candidate out, and calls a function while the machine has it.
+func (h *host) try(version int, meanwhile func()) (err error) {
+	p, done := h.propose(version), make(chan error)
+	p.Stages, err = release.ParseStages("1", 2*time.Second)
+	must(h.t, err)
+	go func() {
+		_, err := h.Publish(h.t.Context(), p)
+		done <- err
+	}()
+	time.Sleep(time.Second)
+	if got, _ := os.ReadFile(h.dir + "/etc/version"); string(got) != fmt.Sprint(version) {
+		h.t.Errorf("the machine has version %s instead of the candidate %d", got, version)
+	}
+	meanwhile()
+	defer time.Sleep(15 * time.Second) // a process that follows a crash takes no candidate for a while
+	return <-done
+}
+
+func (h *host) abort() {
+	_, err := h.Abort(h.t.Context(), "")
+	must(h.t, err)
+}
+
+func (h *host) wantSame(when string, before, after []string) {
+	without := func(a, b []string) []string {
+		return slices.DeleteFunc(slices.Clone(a), func(line string) bool { return slices.Contains(b, line) })
+	}
+	if !slices.Equal(before, after) {
+		h.t.Fatalf("%s:\nlost   %q\ngained %q", when, without(before, after), without(after, before))
+	}
+}
+
+// withdrawals are the ways in which a machine loses a candidate.
+var withdrawals = []struct {
+	name string
+	do   func(*host)
+}{
+	{"an abort", (*host).abort},
+	{"a kill", func(h *host) { h.stop(true); h.abort(); h.start() }},
+	{"a restart and an abort", func(h *host) { h.stop(false); h.start(); time.Sleep(time.Second); h.abort() }},
+	{"a kill and the loss of the store", func(h *host) { h.stop(true); h.abort(); h.replace("stray", 0); h.start() }},
+}
+
+func TestSync_OwnerCoversOnlyNewDirectories(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("only root can give files away")
+	}
+	t.Chdir(t.TempDir())
+	must(t, os.WriteFile("t", []byte("text"), 0o600))
+	sy := &syncer{cmd: &cobra.Command{}, options: options{owner: "1:2", reload: "true", templates: []string{"t:conf/d/file"}}}
+	sy.cmd.SetErr(io.Discard)
+	sy.shell = &shell{output: io.Discard, logf: sy.logf}
+	defer sy.shell.close()
+	must(t, sy.configure([]string{"/c/", "etc/shop"}))
+	keys := &release.Snapshot{Keys: map[string][]byte{"/c/d/e/x": nil}}
+	must(t, sy.jobs[0].update(t.Context(), sy, keys))
+	for _, dir := range []string{".", "etc", "etc/shop", "etc/shop/d", "etc/shop/d/e", "conf", "conf/d"} {
+		var stat syscall.Stat_t
+		must(t, syscall.Stat(dir, &stat))
+		if isGiven := stat.Uid == 1 && stat.Gid == 2; isGiven == (dir == ".") {
+			t.Errorf("%s belongs to %d:%d", dir, stat.Uid, stat.Gid)
+		}
+	}
+}
+
+func TestSync_WithdrawnCandidatesLeaveNoTrace(t *testing.T) {
+	first := testenv.Seed(t)
+	for i := range testenv.ByTier[uint64](2, 12, 300) {
+		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
+			h, template := &host{random: rand.New(rand.NewPCG(first+i, 0)), dir: t.TempDir()}, t.TempDir()+"/template"
+			must(t, os.WriteFile(template, []byte(`{{range keys ""}}{{.Key}}={{.Value}} {{end}}`), 0o600))
+			newAgent := func(s *site) func(context.Context) {
+				h.site = s
+				return h.agent(template)
+			}
+			withSite(t, newAgent, func(t *testing.T, _ *site) {
+				for version := 0; version < 6; version += 2 {
+					var tried []string
+					must(t, h.try(version, func() { tried = h.contents() }))
+					h.wantSame("after a promotion", tried, h.contents())
+					h.tamper()
+					before, withdrawal := h.inventory(), withdrawals[h.random.IntN(len(withdrawals))]
+					if h.try(version+1, func() { withdrawal.do(h) }) == nil {
+						t.Fatal("the candidate was promoted")
+					}
+					h.wantSame("after "+withdrawal.name, before, h.inventory())
+					h.wantSame("at the reload after "+withdrawal.name, h.contents(), h.loaded)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,76 @@
+package release
+
+import (
+	"context"
+	"net/http"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// hasLost reports whether a poller must keep the content of its version instead of taking the folder.
+func (f Folder) hasLost(ctx context.Context, v version, folder polledRange, h head) (bool, error) {
+	if v.keys == 0 || v.digest == folder.digest {
+		return false, nil
+	}
+	overlap := lineage.Overlap{Stored: len(folder.kvs), HasRelease: h.hasRelease()}
+	if v.Release != 0 && !overlap.HasRelease {
+		// A version does not name its keys. So any key counts as one of them, unless the release of a subfolder explains it.
+		subfolders, err := f.Subfolders(ctx)
+		if err != nil {
+			return false, err
+		}
+		overlap.Released = int(v.keys)
+		for _, pair := range folder.kvs {
+			if !subfolders.Contain(string(pair.Key[len(f.Prefix):])) {
+				overlap.Common++
+			}
+		}
+	}
+	return keeps(lineage.Gap{Missing: overlap.IsMissing()}, func() (bool, error) {
+		hasItsRelease := v.IsCandidate() || v.Release <= h.Current
+		return f.hasHad(ctx, v.revision, hasItsRelease, func(keys int64) bool { return keys == v.keys })
+	})
+}
+
+// CheckEmpty is for a reader that has read the folder at a revision, and finds it empty now. It returns an error with status
+// 409 if the store is not the one that was read. Unless the reader says that it had keys, only a revision that the store has not
+// reached shows that.
+func (f Folder) CheckEmpty(ctx context.Context, since int64, hadKeys bool) error {
+	isLost, err := keeps(lineage.Gap{Missing: lineage.Overlap{Stored: 0}.IsMissing()}, func() (bool, error) {
+		return f.hasHad(ctx, since, true, func(keys int64) bool { return keys > 0 || !hadKeys })
+	})
+	if isLost && err == nil {
+		return errWithheld(0, "since")
+	}
+	return err
+}
+
+// hasHad reports whether the number of the folder's keys at a revision fits a copy. After a compaction that is no longer known,
+// and it returns assumed: the revision of an idle poller is often older than the history.
+func (f Folder) hasHad(ctx context.Context, revision int64, assumed bool, fits func(keys int64) bool) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
+	defer cancel()
+	then := kv.Prefix(f.Prefix)
+	then.Revision, then.CountOnly = revision, true
+	r, err := f.Store.KV.Range(ctx, then)
+	switch {
+	case coord.Is(err, rpctypes.ErrFutureRev):
+		return false, nil
+	case coord.Is(err, rpctypes.ErrCompacted):
+		return assumed, nil
+	}
+	return fits(r.GetCount()), err
+}
+
+// errWithheld is the response to a poll of a lost folder with some number of keys. parameter identifies the poller's copy.
+func errWithheld(keys int, parameter string) error {
+	folder := "the folder as it is"
+	if keys == 0 {
+		folder = "the empty folder"
+	}
+	return coord.Errorf(http.StatusConflict, "%v: keep the last content, or poll without %s to accept %s", errLost(keys), parameter, folder)
+}

@@ -1,0 +1,54 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+)
+
+var errPanicked = errors.New("its process has panicked")
+
+// during sends the reports while follow runs. It then withdraws them, unless a panic has ended follow.
+func (r *reporter) during(ctx context.Context, store coord.Store, timeout time.Duration, follow func() error) error {
+	timeout = min(timeout, machines.Interval)
+	running, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { r.run(running, store, timeout) })
+	hasPanicked := true // unless follow returns
+	defer func() {
+		cancel()
+		wg.Wait()
+		if !hasPanicked {
+			r.start(running, store, timeout)() // its context has ended, so it only withdraws
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+		defer cancel()
+		r.reportPanic(ctx, store)
+	}()
+	err := follow()
+	hasPanicked = r.follower.HasPanicked != nil && r.follower.HasPanicked()
+	return err
+}
+
+// reportPanic replaces the withdrawal of the reports, which a rollout would take for an orderly stop. Just leaving them would
+// not do either: a tolerance covers a machine that falls silent. Both the follower and run must have ended.
+func (r *reporter) reportPanic(ctx context.Context, store coord.Store) {
+	for i, report := range r.current() {
+		if len(report.Prefixes) == 0 {
+			continue
+		}
+		report.Error, report.Broken, report.Trying = errPanicked.Error(), true, false
+		if last := r.follower.Targets[i].last; last.IsCandidate() {
+			report.Trial = last.trial(errPanicked, true)
+		}
+		for failover.Transient(r.senders[report.Target].Send(ctx, store, report)) && pause.For(ctx, outagePause) {
+		}
+	}
+}
