@@ -90,12 +90,12 @@ var actions = []action{
 	{name: "slow-reader", targets: []string{leaderRole, followerRole, proxyName}, do: readSlowly, harm: harmless, evidence: "slow-reader"},
 	{name: "foreign-cluster", targets: []string{"alone", "outage"}, do: runForeignCluster, harm: harmless, fits: hasFormerAddress, evidence: "foreign-cluster"},
 
-	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease}, do: release, harm: harmless, uses: folderOnly},
-	{name: "picky-release", do: releasePicky, harm: harmless, uses: folderOnly, evidence: "picky-release"},
+	{name: "release", targets: []string{goodRelease, goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease, panickingRelease, exitingRelease}, do: release, harm: harmless, uses: folderOnly},
+	{name: "picky-release", do: releasePicky, harm: harmless, uses: folderOnly, calm: recoveryTime, evidence: "picky-release"},
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: rollBack, harm: harmless, uses: folderOnly, evidence: "release rollback"},
 	{name: "apply-and-wait", do: applyAndWait, harm: harmless, uses: folderOnly, evidence: "apply"},
 	{name: "override", do: override, harm: harmless, uses: folderOnly, rollout: 80, calm: recoveryTime, evidence: "put"},
-	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, invalidRelease, hangingRelease, crashingRelease}, do: retryRelease, harm: upset, uses: folderOnly},
+	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, invalidRelease, hangingRelease, crashingRelease, panickingRelease, exitingRelease}, do: retryRelease, harm: upset, uses: folderOnly},
 	{name: "subfolder-release", do: releaseSubfolder, harm: harmless, evidence: "apply"},
 	{name: "clone", targets: append([]string{canaryRole}, programNames...), do: clone, harm: harmless, uses: folderOnly, rollout: 50, calm: recentTime},
 	{name: "abort", do: abort, harm: harmless, uses: folderOnly, rollout: 100, evidence: "release abort"},
@@ -266,11 +266,10 @@ func breakMachine(w *world, target string, _ time.Duration) {
 	w.tally.add(succeeded+breakForGood, 1)
 }
 
-func release(w *world, kind string, length time.Duration) { w.rollOut(w.newName(kind), length) }
-
 // rollBack publishes a release first, so that there are earlier ones to return to.
 func rollBack(w *world, number string, _ time.Duration) {
 	_ = w.apply(w.newName(goodRelease), "") // it fails during a rollout
+	w.releases.restoresStrays.Store(w.emptied.Load())
 	w.operate(shopUser, "", "release rollback %s %s", folderPrefix, number)
 }
 

@@ -18,7 +18,8 @@
 // Requests for keys, transactions, leases, compactions and watches are generated, and package model checks each response
 // and event, including the refusals of permissions. The programs send them through package client. Short-lived visitors of
 // both teams also use etcd's client, the JSON gateway, /api/v1 and the v2 API, at each member and at the proxy. Releases
-// and edits of the folder are generated too, and each machine must end up with exactly its keys.
+// and edits of the folder are generated too, and each machine must end up with exactly its keys. The seed draws the stages,
+// approvals, tolerance and retries of each release, and how its services start or fail. pipeline.expect computes the outcome.
 //
 // One more program, the idler, waits throughout the run for a key, a folder, a service and a queue that change only at the end.
 //

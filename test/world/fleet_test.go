@@ -53,8 +53,7 @@ type poller struct {
 	password, token string
 
 	version string
-	failure error  // of the content with that version
-	kept    polled // the last content that was not a candidate
+	failure error // of the content with that version
 }
 
 type polled struct {
@@ -64,14 +63,15 @@ type polled struct {
 }
 
 func (w *world) runPoller(process *process) error {
-	process.hasKeys.Store(false) // its first poll has no version, so it receives even the empty folder of a lost store
 	transport := &http.Transport{DialContext: process.dial}
 	defer transport.CloseIdleConnections()
 	p := &poller{process: process, client: &http.Client{Transport: transport}, password: w.passwordOf(shopUser), token: rand.Text()}
 	for wait := time.Duration(0); p.ctx.Err() == nil; {
 		content, err := p.poll(p.ctx, wait, false)
-		if hasStatus(err, http.StatusConflict) && p.kept.Version != "" {
-			content, err = p.kept, nil
+		// The first poll has no version, and takes over the report. Only the second can tell that the store was lost.
+		isFirst := err == nil && p.version == ""
+		if kept := p.polled.Load(); kept != nil && (isFirst || hasStatus(err, http.StatusConflict)) {
+			content, err = *kept, nil
 		}
 		if err != nil {
 			p.logf("poll: %v", err)
@@ -79,7 +79,7 @@ func (w *world) runPoller(process *process) error {
 			continue
 		}
 		if !content.Candidate {
-			p.kept = content
+			p.polled.Store(&content)
 		}
 		p.use(content)
 		wait = 20 * time.Second

@@ -48,7 +48,11 @@ func settingsOf(prefix string, pairs []*mvccpb.KeyValue) settings {
 func readSettings(dir string) settings {
 	s, files := settings{}, os.DirFS(dir)
 	_ = fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() && !strings.HasPrefix(entry.Name(), ".") {
+		isHidden := err == nil && name != "." && strings.HasPrefix(entry.Name(), ".")
+		if isHidden && entry.IsDir() {
+			return fs.SkipDir
+		}
+		if err == nil && !entry.IsDir() && !isHidden {
 			if value, err := fs.ReadFile(files, name); err == nil {
 				s[name] = string(value)
 			}

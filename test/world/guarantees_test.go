@@ -24,7 +24,7 @@ const (
 	progress                                // world.checkPrograms, world.checkWorkers, runRoutine, world.startProbes
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
-	containedReleases                       // releases.reached, override, world.checkSubfolder
+	containedReleases                       // pipeline.expect, releases.reached, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkTeams
 	boundedGrowth                           // world.checkClientLeaks, world.checkServerLeaks, world.monitorTraffic
 )

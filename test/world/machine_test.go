@@ -43,13 +43,15 @@ type machine struct {
 	faults  atomic.Int64            // the number in progress that have struck this machine
 	mutes   atomic.Int64            // the number of those that let no request out
 	lost    atomic.Bool             // the machine is broken for good
-	hasKeys atomic.Bool             // a service has accepted keys of the folder, and must not lose them with the store
+	clones  atomic.Int64            // the number of processes elsewhere that use its name, or have just done so
 	starts  atomic.Int64            // the number of processes so far
 	current atomic.Pointer[process] // the supervisor's latest process
 
 	callFault atomic.Pointer[callFault]
 	duties    duties
-	processes sync.Map // the set of *process that run
+	copies    copies
+	polled    atomic.Pointer[polled] // on the disk of a poller: the last content that was not a candidate
+	processes sync.Map               // the set of *process that run
 }
 
 // addMachines adds machines. They have loopback addresses, so that a connection that misses the simulated network
@@ -126,6 +128,7 @@ func (p *process) run(main func(*process) error) (err error) {
 	defer close(p.exited)
 	defer p.processes.Delete(p)
 	defer p.kill()
+	defer containPanic()
 	p.own(func() { err = main(p) })
 	return err
 }

@@ -2,41 +2,58 @@ package world
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 	"time"
 )
 
-// A pickyRelease is a good release that is healthy only on its first machine while it is a candidate. Bad releases never
-// get beyond the first stage, so only this one shows whether later stages notice a failure.
+// A pickyRelease is a good release that works only on its first machine while it is a candidate. Bad releases never
+// get beyond the first stage, so only this one shows whether later stages notice a failure, and what they tolerate.
 type pickyRelease struct {
-	version   string
-	canary    atomic.Pointer[machine]
-	hasFailed atomic.Bool
+	kind   string // of the release that it resembles on other machines; it ends at most one process
+	canary atomic.Pointer[machine]
+	victim atomic.Pointer[machine] // the first on which it has failed
 }
 
 func releasePicky(w *world, _ string, _ time.Duration) {
-	r, began := &pickyRelease{version: w.newName(goodRelease)}, w.now()
-	w.releases.picky.Store(r.version, r)
-	defer w.releases.picky.Delete(r.version)
-	err := w.rollOut(r.version, 0)
-	if !r.hasFailed.Load() {
-		return
+	p, isAlone := w.newPipeline(goodRelease), w.isUndisturbed()
+	p.canaries, p.picky, p.down = 1, &pickyRelease{kind: sickRelease}, make(chan struct{})
+	defer close(p.down)
+	if isAlone {
+		p.picky.kind = pick(w.newRandom(), []string{sickRelease, crashingRelease, panickingRelease, exitingRelease})
 	}
-	w.tally.add(succeeded+"picky-release", 1)
-	if err == nil && w.isCalmSince(began) && !w.releases.cloned.Load() { // a fault may keep the failure from being reported
-		w.broken(containedReleases, fmt.Errorf("the release %s was promoted after a failure in a later stage", r.version))
+	w.rollOut(p, 0, isAlone)
+	if p.picky.failure() != "" {
+		w.tally.add(succeeded+"picky-release", 1)
 	}
 }
 
-// failsOn reports whether the health check of a machine fails.
-func (r *pickyRelease) failsOn(ctx context.Context, m *machine) bool {
-	if r.canary.CompareAndSwap(nil, m) || r.canary.Load() == m || m.isExcused() {
+// failure returns the kind of failure that has occurred, or "". r may be nil.
+func (r *pickyRelease) failure() string {
+	if r == nil || r.victim.Load() == nil {
+		return ""
+	}
+	return r.kind
+}
+
+// dislikes reports whether the health check of a version fails on this machine only. It may end the process instead.
+func (s *service) dislikes(ctx context.Context, version string) bool {
+	m, w := s.p.machine, s.p.w
+	by := w.releases.pipelineOf(version)
+	r := by.picky
+	if _, isRunning := w.releases.candidates.Load(version); r == nil || !isRunning {
 		return false
 	}
-	if m.w.unfinishedRelease(folderPrefix) != 0 || !m.w.storesOtherVersion(ctx, r.version) {
+	if r.canary.CompareAndSwap(nil, m) || r.canary.Load() == m || m.isExcused() || m.isCloned() || s.original != "" {
 		return false
 	}
-	r.hasFailed.Store(true)
-	return true
+	if r.kind == panickingRelease && !s.p.canPanic() {
+		return false
+	}
+	if w.unfinishedRelease(folderPrefix) != 0 || !w.storesOtherVersion(ctx, version) {
+		return false
+	}
+	if r.victim.CompareAndSwap(nil, m) && r.kind != sickRelease {
+		s.p.end(r.kind, by)
+	}
+	return r.kind == sickRelease
 }

@@ -50,6 +50,7 @@ func (p *program) succeed(activity string) { p.succeeded.Store(activity, time.No
 func (w *world) runProgram(process *process) error {
 	p := &program{process: process, password: w.passwordOf(shopUser), client: process.connect(shopUser), alerts: make(chan time.Duration)}
 	defer p.client.Close()
+	defer p.panicIfDue()
 	process.program.Store(p)
 
 	var parts sync.WaitGroup
@@ -248,6 +249,7 @@ func (p *program) follow(ctx context.Context) error { return p.followWith(ctx, p
 func (p *process) runFollower(ctx context.Context, name string) error {
 	c := p.connect(shopUser)
 	defer c.Close()
+	defer p.panicIfDue()
 	return p.followWith(ctx, c, name)
 }
 
@@ -275,7 +277,8 @@ func (w *world) runAgent(p *process) error {
 		}
 		return p.service.check(ctx)
 	})
-	_, err := p.command(ctx, shopUser, "", "sync", folderPrefix, dir, "--report", "--machine="+w.reportName(p.name), "--exec=reload", "--health=check")
+	_, err := p.command(ctx, shopUser, "", "sync", folderPrefix, dir, "--report", "--machine="+w.reportName(p.name), "--exec=reload", "--health=check",
+		fmt.Sprint("--health-wait=", slowStart+time.Second/2))
 	return err
 }
 

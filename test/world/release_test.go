@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,13 +20,15 @@ import (
 
 // The kinds of release, by their effect on a service.
 const (
-	goodRelease     = "good"
-	invalidRelease  = "invalid"  // the service rejects it
-	sickRelease     = "sick"     // the health check fails
-	flappingRelease = "flapping" // every second health check fails
-	hangingRelease  = "hanging"  // the health check does not return; see service.hangs
-	crashingRelease = "crashing" // the process dies after two seconds
-	fatalRelease    = "fatal"    // the service stops, and no reload starts it again
+	goodRelease      = "good"
+	invalidRelease   = "invalid"   // the service rejects it
+	sickRelease      = "sick"      // the health check fails
+	flappingRelease  = "flapping"  // every second health check fails
+	hangingRelease   = "hanging"   // the health check does not return; see service.hangs
+	crashingRelease  = "crashing"  // the process is killed; see process.doom
+	panickingRelease = "panicking" // it panics, and its deferred calls run
+	exitingRelease   = "exiting"   // it stops in order
+	fatalRelease     = "fatal"     // the service stops, and no reload starts it again
 )
 
 func kindOf(version string) string { return strings.TrimRight(version, "0123456789") }
@@ -38,9 +42,9 @@ type service struct {
 	firstLoads sync.Map     // the time.Time of the first load, by version
 
 	// Of a clone.
-	original     string
-	started      time.Duration
-	cloneHasKeys atomic.Bool // replaces machine.hasKeys
+	original    string
+	started     time.Duration
+	cloneCopies copies // replaces machine.copies
 }
 
 // machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
@@ -60,16 +64,9 @@ func (s *service) load(next settings) error {
 	if p.ctx.Err() != nil {
 		return p.ctx.Err()
 	}
-	hadKeys := &p.hasKeys
-	if s.original != "" { // clones share a machine, and not all have a cache
-		hadKeys = &s.cloneHasKeys
-	}
-	losesKeys := len(next) == 0 && hadKeys.Load()
-	if next.version() == "" && (!w.emptied.Load() || losesKeys) {
-		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
-	}
+	w.broken(freshConfiguration, s.checkOrigin(next))
 	findsFiles := strings.HasPrefix(p.name, "agent") && s.loaded.Load() == nil // a killed sync may have replaced only some
-	if err := next.checkWhole(); err != nil && !findsFiles && !w.releases.cloned.Load() {
+	if err := next.checkWhole(); err != nil && !findsFiles {
 		w.broken(freshConfiguration, fmt.Errorf("%s: %w", p.name, err))
 	}
 	w.broken(containedReleases, w.releases.reached(next.version(), s.machine()))
@@ -86,20 +83,14 @@ func (s *service) load(next settings) error {
 		return errors.New("the settings are not valid")
 	case fatalRelease:
 		s.stopped.Store(true)
-	case crashingRelease:
-		life := 2 * time.Second
+	case crashingRelease, panickingRelease, exitingRelease:
+		var delay time.Duration
 		if findsFiles { // sync dies with its service, so it can only restore the files if it has time to load them
-			life += 500 * w.latency()
+			delay = 2*time.Second + 500*w.latency()
 		}
-		w.running.Go(func() {
-			if pause.For(p.ctx, life) && s.loaded.Load().version() == next.version() {
-				p.kill()
-			}
-		})
+		p.doom(w.releases.pipelineOf(next.version()), delay)
 	}
-	if len(next) > 0 && !isCandidate {
-		hadKeys.Store(true)
-	}
+	s.copies().record(next, isCandidate)
 	s.checks.Store(0)
 	s.firstLoads.LoadOrStore(next.version(), time.Now())
 	s.loaded.Store(&next)
@@ -136,13 +127,19 @@ func (s *service) check(ctx context.Context) error {
 		return errors.New("the service is restarting")
 	case s.hangs(loaded.version()):
 		<-ctx.Done()
+	case s.startsIn(loaded.version()) <= 0:
+	case strings.HasPrefix(s.p.name, "agent"):
+		return errors.New("the service is starting")
+	default: // a program can wait for itself
+		pause.For(ctx, s.startsIn(loaded.version()))
 	}
 	return ctx.Err()
 }
 
-func (s *service) dislikes(ctx context.Context, version string) bool {
-	r, isPicky := s.p.w.releases.picky.Load(version)
-	return isPicky && r.(*pickyRelease).failsOn(ctx, s.p.machine)
+// startsIn returns the time until a loaded version is healthy.
+func (s *service) startsIn(version string) time.Duration {
+	loaded, _ := s.firstLoads.Load(version)
+	return s.p.w.releases.pipelineOf(version).startup - time.Since(loaded.(time.Time))
 }
 
 // hangs reports whether the health check of a loaded version blocks. Two of three hanging releases work for two seconds, so
@@ -156,43 +153,49 @@ func (s *service) hangs(version string) bool {
 // releases records which machines have got which versions.
 type releases struct {
 	mu      sync.Mutex
-	victims map[string]*victim // by bad version
+	victims map[string]map[string]*victim // by bad version and machine
 
 	// candidates has the versions that machines may have instead of the folder's, each with a channel that is closed when
 	// its command has ended.
 	candidates sync.Map
 
 	loaded        sync.Map     // the set of versions that any service has received
-	picky         sync.Map     // the *pickyRelease that run, by version
+	pipelines     sync.Map     // by version
 	aborts        atomic.Int64 // increases when an abort begins, and when it ends
 	subfolderBusy atomic.Bool
-	cloned        atomic.Bool // machines may be plain readers, which see a release in several transactions
+
+	// restoresStrays is set by a rollback in a new store, whose first release may record only the writes that preceded it.
+	restoresStrays atomic.Bool
 }
 
-// A victim is the one machine that has got a bad version.
+// A victim is a machine that has got a bad version.
 type victim struct {
-	machine  string
 	hasLeft  bool // it has since stopped in order, perhaps before it could report a failure
 	isBlamed bool // the record of a rollout has its failure
 	retried  bool // the version has since been applied again
 }
 
-// reached records that a machine got a version. Every rollout has a first stage of one machine, and only a retry may
-// replace that machine, if it has left.
+// reached records that a machine got a version. A bad one may reach the machines of its first stage. All its retries
+// together may replace one of them, if that has left.
 func (r *releases) reached(version, machine string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if version == "" || kindOf(version) == goodRelease {
+	if version == "" || kindOf(version) == goodRelease || r.victims[version][machine] != nil {
 		return nil
 	}
-	if v := r.victims[version]; v != nil && v.machine != machine && (!v.hasLeft || !v.retried || v.isBlamed) {
-		return fmt.Errorf("the release %s has reached %s and %s", version, v.machine, machine)
-	}
 	if r.victims == nil {
-		r.victims = map[string]*victim{}
+		r.victims = map[string]map[string]*victim{}
 	}
-	if v := r.victims[version]; v == nil || v.machine != machine {
-		r.victims[version] = &victim{machine: machine}
+	if r.victims[version] == nil {
+		r.victims[version] = map[string]*victim{}
+	}
+	victims, limit := r.victims[version], r.pipelineOf(version).canaries
+	if slices.ContainsFunc(slices.Collect(maps.Values(victims)), func(v *victim) bool { return v.hasLeft && v.retried && !v.isBlamed }) {
+		limit++
+	}
+	victims[machine] = new(victim)
+	if len(victims) > limit {
+		return fmt.Errorf("the release %s may reach %d machines, but has reached %v", version, limit, slices.Sorted(maps.Keys(victims)))
 	}
 	return nil
 }
@@ -201,8 +204,10 @@ func (r *releases) reached(version, machine string) error {
 func (r *releases) left(machine string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, v := range r.victims {
-		v.hasLeft = v.hasLeft || v.machine == machine
+	for _, victims := range r.victims {
+		if v := victims[machine]; v != nil {
+			v.hasLeft = true
+		}
 	}
 }
 
@@ -210,21 +215,18 @@ func (r *releases) left(machine string) {
 func (r *releases) retrying(version string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if v := r.victims[version]; v != nil {
+	for _, v := range r.victims[version] {
 		v.retried = true
 	}
 }
 
-// blame records that the failure of a version is stored, and returns the machine that has got it, or "".
-func (r *releases) blame(version string) string {
+// blame records that the failure of a version on a machine is stored.
+func (r *releases) blame(version, machine string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	v := r.victims[version]
-	if v == nil {
-		return ""
+	if v := r.victims[version][machine]; v != nil {
+		v.isBlamed = true
 	}
-	v.isBlamed = true
-	return v.machine
 }
 
 // apply releases a version.
@@ -237,32 +239,9 @@ func (w *world) apply(version, flags string) error {
 	return err
 }
 
-// rollOut releases a version in stages. The observation is long enough for every kind of release to show its effect.
-// For every second version, the first stage is manual, and later ones tolerate an absence.
-func (w *world) rollOut(version string, observe time.Duration) error {
-	stages, isManual := "1,50%,100%", version[len(version)-1]%2 == 0
-	var approved atomic.Bool
-	if isManual {
-		stages = "1:manual,50%,100% --tolerate 1"
-		ctx, cancel := context.WithCancel(w.ctx)
-		defer cancel()
-		w.running.Go(func() { w.approve(ctx, version, &approved) })
-	}
-	err := w.apply(version, fmt.Sprint("--stages ", stages, " --observe ", min(observeMin+observe, 30*time.Second)))
-	if err == nil && isManual && !approved.Load() {
-		w.broken(containedReleases, fmt.Errorf("the release %s was promoted without an approval", version))
-	}
-	if err == nil && kindOf(version) != goodRelease {
-		w.broken(containedReleases, fmt.Errorf("the release %s was promoted", version))
-	}
-	return err
-}
-
-const observeMin = 4 * time.Second
-
-// approve is a person who approves a version, good or bad, once it has waited for observeMin. It sets tried before each
+// approve is a person who approves a version, good or bad, once it has waited for observeMin. It increments tried before each
 // attempt, and continues until ctx ends.
-func (w *world) approve(ctx context.Context, version string, tried *atomic.Bool) {
+func (w *world) approve(ctx context.Context, version string, tried *atomic.Int64) {
 	for pause.For(ctx, time.Second) {
 		output, err := w.operate(shopUser, "", "release list %s -w json", folderPrefix)
 		if err != nil {
@@ -287,37 +266,10 @@ func (w *world) approve(ctx context.Context, version string, tried *atomic.Bool)
 				w.broken(containedReleases, fmt.Errorf("the first stage has confirmed the release %s, which no service has got", version))
 			}
 			if pause.For(ctx, observeMin) {
-				tried.Store(true)
+				tried.Add(1)
 				_, err := w.operate(shopUser, "", "release approve %s %d", folderPrefix, r.Number)
 				w.logf("counted: approval, succeeded: %t", err == nil)
 			}
-		}
-	}
-}
-
-var reportedFailure = regexp.MustCompile(`rolled back in stage 1 .*(the service does not work|the settings are not valid)`)
-
-// retryRelease is a pipeline that applies a bad release three times. It stops after an abort, which is an operator's
-// decision, and after a restore, which may discard the record of the failure. It may stop the machine that has failed.
-func retryRelease(w *world, kind string, length time.Duration) {
-	version, era, aborts := w.newName(kind), w.era.Load(), w.releases.aborts.Load()
-	for attempt := range 3 {
-		w.releases.retrying(version)
-		err := w.rollOut(version, length)
-		w.logf("attempt: %v", err)
-		if attempt < 2 && reportedFailure.MatchString(fmt.Sprint(err)) {
-			if m := w.machines[w.releases.blame(version)]; m != nil && w.newRandom().IntN(2) == 0 {
-				defer m.strike(injections["stop"])()
-			}
-		}
-		time.Sleep(2 * time.Second)
-		if !w.outlasts(era) || w.releases.aborts.Load() != aborts {
-			break
-		}
-	}
-	for name, p := range w.services() {
-		if p != nil && p.service.stopped.Load() {
-			w.machines[name].stop((*process).terminate)()
 		}
 	}
 }
@@ -364,7 +316,8 @@ func override(w *world, _ string, _ time.Duration) {
 
 // clone runs a copy of a program's machine, which reports under the same name.
 func clone(w *world, target string, length time.Duration) {
-	w.releases.cloned.Store(true)
+	end := raise(&w.machines[target].clones)
+	defer func() { time.AfterFunc(recentTime, end) }() // until the mark of the shared name has expired
 	_ = w.machines[cloneName].start().run(func(process *process) error {
 		process.service.original, process.service.started = target, w.now()
 		ctx, cancel := context.WithTimeout(process.ctx, length)
@@ -380,6 +333,9 @@ func clone(w *world, target string, length time.Duration) {
 	})
 }
 
+// isCloned reports whether another process may have the machine's report.
+func (m *machine) isCloned() bool { return m.clones.Load() > 0 }
+
 // releaseSubfolder publishes a release of a subfolder, after checking that nothing has undone the previous one.
 func releaseSubfolder(w *world, _ string, _ time.Duration) {
 	if w.releases.subfolderBusy.CompareAndSwap(false, true) {
@@ -389,10 +345,22 @@ func releaseSubfolder(w *world, _ string, _ time.Duration) {
 	}
 }
 
-// applyAndWait edits the folder without a release, and waits for its machines.
+// applyAndWait edits the folder without a release, and waits for its machines. The file describes that folder, or one that
+// contains it.
 func applyAndWait(w *world, _ string, _ time.Duration) {
-	w.operate(shopUser, fmt.Sprintf(`{"edit": %q}`, w.newName("edit")), "apply - %s --wait 20s", folderPrefix)
+	prefix, user := pick(w.newRandom(), []string{folderPrefix, "/shop/", "/"}), rootUser
+	if prefix == folderPrefix {
+		user = shopUser
+	}
+	file := fmt.Sprintf(`{%q: %q}`, folderPrefix[len(prefix):]+"edit", w.newName("edit"))
+	// Pruning would delete the keys of the other workloads, so it is only planned.
+	if plan, _ := w.operate(user, file, "apply - %s --prune --dry-run", prefix); internalKey.MatchString(plan) {
+		w.broken(noLostJob, fmt.Errorf("a pipeline for %s would delete keys such as %s", prefix, internalKey.FindString(plan)))
+	}
+	w.operate(user, file, "apply - %s --wait 20s", prefix)
 }
+
+var internalKey = regexp.MustCompile(`kvorum/(queues|releases|services)/\S*`)
 
 func (w *world) applySubfolder() {
 	limit := w.newName("")

@@ -135,7 +135,7 @@ func (w *world) findCanary() (canary *machine) {
 // necessary, and returns false if that gets nowhere.
 func (w *world) joinRollout() bool {
 	if w.findCanary() == nil {
-		w.burst.Go(func() { _ = w.rollOut(w.newName(goodRelease), 0) }) // it fails if another step has been faster
+		w.burst.Go(func() { _ = w.rollOut(w.newPipeline(goodRelease), 0, false) }) // it fails if another step has been faster
 	}
 	if w.awaitRole(w.ctx, w.findCanary) == nil {
 		return false

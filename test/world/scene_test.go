@@ -56,7 +56,7 @@ func lostCanary(g *generator, length time.Duration) []step {
 
 // badRelease retries a bad release without a fault, which might roll it back before it can do harm.
 func badRelease(g *generator, _ time.Duration) []step {
-	kinds := []string{invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease, fatalRelease}
+	kinds := []string{invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease, fatalRelease, panickingRelease, exitingRelease}
 	return []step{{Action: "retried-release", Target: pick(g.random, kinds)}}
 }
 

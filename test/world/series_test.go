@@ -39,9 +39,11 @@ func releaseSeries(w *world, count string, _ time.Duration) {
 		strike(pick(random, []string{"kill", "freeze", "cut-off", "isolate"}), pick(random, memberNames), 10*time.Second)
 		if i%3 == 1 {
 			kind := badKinds[(w.Seed+uint64(i/3))%uint64(len(badKinds))]
-			retryRelease(w, kind, 0)
+			p := w.newPipeline(kind)
+			p.canaries, p.attempts = 1, 3
+			w.retry(p, 0)
 			w.logf("counted: %s, contained", kind)
-		} else if w.rollOut(w.newName(goodRelease), 0) == nil {
+		} else if w.rollOut(w.newPipeline(goodRelease), 0, false) == nil {
 			w.logf("counted: good, promoted")
 		} else {
 			w.logf("counted: good, not promoted")

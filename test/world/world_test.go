@@ -75,6 +75,7 @@ type world struct {
 	compactions atomic.Int64 // increases when an operator's compaction begins, and when it ends
 	busyUntil   atomic.Int64 // see load
 	striking    atomic.Bool  // the steps of a burst are in progress
+	burstSteps  atomic.Int64 // their number
 	resting     atomic.Bool  // the load is stopped
 	visitors    atomic.Int64 // the number of those that run
 	overloaded  atomic.Bool  // the first program reports that it is not healthy
@@ -126,6 +127,7 @@ func (w *world) run() {
 	stopMonitor, wakeIdler := w.monitor(), w.startIdler()
 	for _, steps := range w.bursts() {
 		w.striking.Store(true)
+		w.burstSteps.Store(int64(len(steps)))
 		for _, s := range steps {
 			w.burst.Go(func() { w.execute(s, len(steps) == 1) })
 		}

@@ -38,13 +38,15 @@ var (
 
 // The limits of proxies and clients.
 var (
-	ProxyQueue   = newLimit("proxy-queue-bytes")  // beyond it, a watcher is paused
-	ProxyWhole   = newLimit("proxy-whole-bytes")  // a larger watch response is sent in pieces
-	ViewPage     = newLimit("view-page-keys")     // that a view reads in one request
-	FolderPage   = newLimit("folder-page-keys")   // that a command reads in one request
-	ReleaseStep  = newLimit("release-step-keys")  // that a release writes in one transaction
-	ReleasePage  = newLimit("release-page-bytes") // of a page of a manifest
-	SettleChange = newLimit("settle-change-keys") // after a transaction this large, a follower waits for the keys to settle
+	ProxyQueue    = newLimit("proxy-queue-bytes")     // beyond it, a watcher is paused
+	ProxyWhole    = newLimit("proxy-whole-bytes")     // a larger watch response is sent in pieces
+	ViewPage      = newLimit("view-page-keys")        // that a view reads in one request
+	FolderPage    = newLimit("folder-page-keys")      // that a command reads in one request
+	ReleaseStep   = newLimit("release-step-keys")     // that a release writes in one transaction
+	ReleasePage   = newLimit("release-page-bytes")    // of a page of a manifest
+	StageList     = newLimit("stage-list-names")      // a stage with that many stores them in lists
+	StageCanaries = newLimit("stage-canary-machines") // those of a larger stage take turns
+	SettleChange  = newLimit("settle-change-keys")    // after a transaction this large, a follower waits for the keys to settle
 )
 
 // Apply returns the value of a limit.

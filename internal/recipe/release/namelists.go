@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -25,7 +26,13 @@ const listNames = 256
 const canariesMax = 200
 
 // isLarge reports whether the machines of the current stage take turns.
-func (r *rollout) isLarge() bool { return r.NameLists > 0 || len(r.Machines) > canariesMax }
+func (r *rollout) isLarge() bool {
+	if len(r.Machines) > knob.Apply(knob.StageCanaries, canariesMax) {
+		knob.StageCanaries.Reach()
+		return true
+	}
+	return r.NameLists > 0
+}
 
 func (f Folder) listsKey(stage int) string { return f.key(fmt.Sprintf("%s%d/", nameKeys, stage)) }
 
@@ -39,9 +46,10 @@ func (r *rollout) listOf(name string) int {
 // writeLists stores the name lists of the current stage, if it needs any.
 func (s *stager) writeLists(ctx context.Context) error {
 	r := &s.rollout
-	if r.NameLists = len(r.Machines) / listNames; r.NameLists == 0 {
+	if r.NameLists = len(r.Machines) / knob.Apply(knob.StageList, listNames); r.NameLists == 0 {
 		return nil
 	}
+	knob.StageList.Reach()
 	lists := make([][]string, r.NameLists)
 	for _, name := range r.Machines {
 		i := r.listOf(name)
