@@ -3,10 +3,8 @@ package client_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -130,12 +128,11 @@ func TestFollow_ReturnsIfTheFirstApplyBlocks(t *testing.T) {
 	wantError(t, err, context.Canceled)
 }
 
-func TestClose_ReportsAPanicInsteadOfWithdrawing(t *testing.T) {
+func TestClose_LeavesTheReportDuringAPanic(t *testing.T) {
 	cluster, observer := start(t)
 	for name, end := range map[string]func(*client.Client, *client.Folder[config]){
-		"client":  func(c *client.Client, _ *client.Folder[config]) { defer c.Close(); panic("bad value") },
-		"folder":  func(_ *client.Client, f *client.Folder[config]) { defer f.Close(); panic("bad value") },
-		"orderly": func(c *client.Client, _ *client.Folder[config]) { defer c.Close() },
+		"client": func(c *client.Client, _ *client.Folder[config]) { defer c.Close(); panic("bad value") },
+		"folder": func(_ *client.Client, f *client.Folder[config]) { defer f.Close(); panic("bad value") },
 	} {
 		c, prefix := connect(t, cluster, "root", "pw"), "/"+name+"/"
 		f := must(client.Follow(t.Context(), c, prefix, &options{Machine: name}))
@@ -143,9 +140,8 @@ func TestClose_ReportsAPanicInsteadOfWithdrawing(t *testing.T) {
 			defer func() { _ = recover() }()
 			end(c, f)
 		}()
-		reports := fmt.Sprint(must(observer.Get(t.Context(), "/kvorum/reports/"+prefix, clientv3.WithPrefix())).Kvs)
-		if strings.Contains(reports, "has panicked") == (name == "orderly") {
-			t.Errorf("%s: the reports are %s", name, reports)
+		if must(observer.Get(t.Context(), "/kvorum/reports/"+prefix, clientv3.WithPrefix())).Count == 0 {
+			t.Errorf("Close of the %s has withdrawn the report", name)
 		}
 	}
 }

@@ -44,7 +44,8 @@ func (r *reporter) reportPanic(ctx context.Context, store coord.Store) {
 		if len(report.Prefixes) == 0 {
 			continue
 		}
-		report.Error, report.Broken, report.Trying = errPanicked.Error(), true, false
+		// A report with an error of its own never falls silent, so later rollouts would select the dead machine.
+		report.Error, report.Broken, report.Trying = "", false, false
 		if last := r.follower.Targets[i].last; last.IsCandidate() {
 			report.Trial = last.trial(errPanicked, true)
 		}

@@ -180,6 +180,8 @@ func TestRollout_NeverToleratesAPanic(t *testing.T) {
 		time.Sleep(time.Second)
 		_, err := f.startTolerant("a=2", "1,100%", "1")()
 		wantError(t, err, "m2: its process has panicked")
+		time.Sleep(restartMax)
+		must(t, f.start("a=3", "100%")()) // m2 has fallen silent
 	})
 }
 
