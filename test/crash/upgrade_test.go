@@ -45,8 +45,9 @@ var releases = []release{
 	{"396267ef90d31b3959fc5a65d24471cc4773ef73", 9, false},
 	{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true},
 	{"57b1032cb7be552c65c65bdfb4371f90a18f4a6c", 10, false},
-	{"659834e07408f63a7d54532bd365d0e87216e375", 10, true},
+	{"659834e07408f63a7d54532bd365d0e87216e375", 10, false},
 	{"b4cde306013c99f4ca29cc6048eb2b61255bb0a3", 10, true},
+	{"ac898e1e0ae9c0ff751eda83b3ae2e77133ad551", 10, true},
 }
 
 // program returns the server of the release.

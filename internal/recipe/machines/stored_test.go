@@ -49,7 +49,7 @@ func TestDecode_ReadsTheMarkOfATwin(t *testing.T) {
 	}
 }
 
-// The sample has the tag that version 0.8.0 has added.
+// The sample has the tag that version 0.8.0 has added in commit 5ddae40a.
 func TestDecode_ReadsTheTagOfAnUnidentifiedPoller(t *testing.T) {
 	got := Decode([]*mvccpb.KeyValue{{
 		Key: []byte("/kvorum/services/kvorum-sync.state/m-00b8c7187d6f"), Lease: 1,
@@ -57,6 +57,19 @@ func TestDecode_ReadsTheTagOfAnUnidentifiedPoller(t *testing.T) {
 			`"heartbeat_ttl":10,"lease":"2","since":"2000-01-01T00:00:00Z"}`),
 	}})
 	want := []Report{{Machine: "m", Target: "/c/", Prefixes: []string{"/c/"}, Staged: true, Unidentified: true}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// The sample has the tag that version 0.8.0 has added in commit dee69343.
+func TestDecode_ReadsTheTagOfAReaderOfNameLists(t *testing.T) {
+	got := Decode([]*mvccpb.KeyValue{{
+		Key: []byte("/kvorum/services/kvorum-sync.state/m-00b8c7187d6f"), Lease: 1,
+		Value: []byte(`{"weight":100,"tags":["staged","reads-lists"],"meta":{"machine":"m","prefix-0":"\"/c/\"","target":"/c/"},` +
+			`"heartbeat_ttl":10,"lease":"2","since":"2000-01-01T00:00:00Z"}`),
+	}})
+	want := []Report{{Machine: "m", Target: "/c/", Prefixes: []string{"/c/"}, Staged: true, ReadsLists: true}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

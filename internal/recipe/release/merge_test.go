@@ -184,7 +184,7 @@ func TestRollback_CompletesTheEditsOfASubfolder(t *testing.T) {
 	})
 }
 
-// The sample has the field that version 0.8.0 has added, which every later version must read.
+// The sample has the field that version 0.8.0 has added in commit 5d3effa4, which every later version must read.
 func TestStoredRecord_HasItsMergeBase(t *testing.T) {
 	const sample = `{"subfolders":["ZGIv","d2ViLw=="],"base":[{"hash":"uI6wKt5D7F9DGusjx5ukSFIScUOstGI3h8fVtSFRUDo","size":87}],` +
 		`"uncertain":["d2ViLw=="],"replaced":[{"hash":"eu_0uo_Kme43kl_XmgDdcIhWq0x53BDWdo7f8fx2LnA","size":25}]}}`

@@ -74,7 +74,7 @@ func TestAnnouncement_NamesTheMachinesThatCannotReadLists(t *testing.T) {
 	equal(t, strings.Join(s.announcement().Machines, " "), "mixed old")
 }
 
-// The sample has the keys that version 0.8.0 has added. It also fixes the list in which each name belongs.
+// The sample has the keys that version 0.8.0 has added in commit dee69343. It also fixes the list in which each name belongs.
 func TestStoredNameLists_RemainReadable(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		w, err := f.lock(t.Context(), Proposal{}.authorize)

@@ -68,7 +68,7 @@ func TestStoredRecord_NamesItsAttemptAndSubfolders(t *testing.T) {
 	})
 }
 
-// The sample has the field that version 0.8.0 has added.
+// The sample has the field that version 0.8.0 has added in commit 5ddae40a.
 func TestStoredAttempt_NamesTheExcusedMachines(t *testing.T) {
 	const sample = `{"changes":"x","machines":["m1","m2"],"excused":["m2"]}`
 	var a attempt
@@ -77,7 +77,7 @@ func TestStoredAttempt_NamesTheExcusedMachines(t *testing.T) {
 	equal(t, string(encode(a)), sample)
 }
 
-// The samples have the fields that version 0.8.0 has added for stages.
+// The samples have the fields that version 0.8.0 has added for stages in commit 50ff3fd7.
 func TestStoredRecord_NamesItsStagesAndApprovals(t *testing.T) {
 	const common = `{"number":2,"status":"running","time":"2000-01-01T00:00:00Z","author":"alice","message":"why","previous":1,` +
 		`"keys":1,"changes":1,"stages":"1:manual,5:manual","tolerate":"5%",` +

@@ -24,6 +24,7 @@ var Releases = []Release{
 	{"0.5.0", "f27ee17baf1bd243e588e305a14ae3c5226604c7"},
 	{"0.6.0", "659834e07408f63a7d54532bd365d0e87216e375"},
 	{"0.7.0", "b4cde306013c99f4ca29cc6048eb2b61255bb0a3"},
+	{"0.8.0", "ac898e1e0ae9c0ff751eda83b3ae2e77133ad551"},
 }
 
 // Last returns the latest release.

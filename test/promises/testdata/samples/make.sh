@@ -43,4 +43,18 @@ if [ "$VERSION" != 0.1.0 ]; then
 	finish m1
 	rm -r "$samples/m2"
 fi
+if [ "$VERSION" = 0.8.0 ]; then # a member dies after its log has recorded a snapshot, as it moves the table's marker
+	place sender receiver
+	export ETCDCTL_ENDPOINTS=${client[sender]}
+	sample_member sender
+	value=$(head -c 6000 /dev/urandom | base64 -w0) # only the archive can compress its repetitions
+	for i in $(seq 100); do kvorum put "/copied/$i" "$value"; done
+	kvorum defrag
+	strace -f -o /dev/null -P "$samples/receiver/table/marker.table.000002.table-000002" -e inject=openat:signal=KILL \
+		kvorum server --name receiver --data-dir "$samples/receiver" --join "${client[sender]}" --listen-peer-urls unix://receiver:1 \
+		--listen-client-urls "http://${client[receiver]}" --advertise-client-urls "http://${client[receiver]}" || true
+	ls "$samples"/receiver/table/{marker.table.000001.*,table-000002/*.sst}
+	finish sender
+	rm -r "$samples/sender"
+fi
 pack_samples "$VERSION"
