@@ -89,13 +89,11 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //
 // Finally, a client cannot renew while the cluster cannot answer. Time in which
 // the leader was missing, suspended or busy with one long command therefore
-// must not count against it (AfterOutage, Suspension, E4, E5). The leader does not
-// see every delay: when thousands of clients return at once, their renewals wait
-// in sockets, at followers and at proxies. But it sees that many renewals which
-// used to be timely now arrive at the last moment, and concludes that others are
-// still on their way (E6). Expiring those leases would also prolong the overload,
-// because each client then registers again. Every such rule only lengthens a
-// lease, so none of them can break E1.
+// must not count against it (AfterOutage, Suspension, E4, E5). Each of these
+// rules rests on a delay that the leader has measured in itself. The moment of a
+// renewal is no such evidence: it is the client's choice, and one client's habits
+// must not keep another's lock alive. The rules only lengthen a lease, so none of
+// them can break E1.
 //
 //	E1: a lease never expires before its TTL has passed since the last renewal
 //	    that was answered.
@@ -107,8 +105,6 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //	    grace afterwards: other renewals may be queued behind it on its stream.
 //	E5: while confirming a renewal takes more than half of the grace, a lease gets
 //	    up to one more TTL.
-//	E6: while ten leases a second are renewed unusually late, a lease gets up to
-//	    one more minute.
 type Leases struct {
 	// Immutable after NewLeases.
 	o          LeaseOptions
@@ -281,6 +277,7 @@ func (l *Leases) takeDue() (d dueLeases, wait time.Duration, requested uint64) {
 	defer l.mu.Unlock()
 	now := l.now()
 	d, next := l.mu.timers.takeDue(now, l.o.Batch)
+	l.metrics.postponed.Add(d.postponed)
 	return d, next - now, l.mu.requested
 }
 

@@ -24,15 +24,13 @@ import (
 // doubled, until it is renewed. At least half of each term then counts against
 // an abandoned lease, and a stable leader writes nothing for renewed ones.
 type leaseTimers struct {
-	checkpointInterval  time.Duration
-	byID                map[state.LeaseID]*leaseTimer
-	heap                timerHeap
-	staleCheckpoints    []state.LeaseID // leases whose checkpoints are outdated and must be removed
-	heldUntil           time.Duration   // no lease expires earlier (E4)
-	slowUntil           time.Duration   // no lease expires earlier, unless it is a whole TTL overdue (E5)
-	lateUntil           time.Duration   // no lease expires earlier, unless it is overdueMax overdue (E6)
-	firstLate, lastLate time.Duration   // of the latest series of late renewals; 0: there was none
-	resumed             time.Duration   // when the process last resumed from a suspension; 0: never
+	checkpointInterval time.Duration
+	byID               map[state.LeaseID]*leaseTimer
+	heap               timerHeap
+	staleCheckpoints   []state.LeaseID // leases whose checkpoints are outdated and must be removed
+	heldUntil          time.Duration   // no lease expires earlier (E4)
+	slowUntil          time.Duration   // no lease expires earlier, unless it is a whole TTL overdue (E5)
+	resumed            time.Duration   // when the process last resumed from a suspension; 0: never
 }
 
 type leaseTimer struct {
@@ -46,25 +44,13 @@ type leaseTimer struct {
 	heapIndex    int           // -1: not in the heap
 
 	inherited    bool // it was granted in an earlier term, and has not been renewed in this one
-	late         bool // its last renewal came in the last fifth of the TTL, or after it; see noteLateness
+	postponed    bool // it has outlasted its time since the last renewal; see postpone
 	expiring     bool // its expiry is proposed, so it can no longer be renewed
 	checkpointed bool // the state has a checkpoint, or one is proposed
 	clearing     bool // the checkpoint is in staleCheckpoints, or its removal is proposed
 }
 
 const never time.Duration = math.MaxInt64
-
-// Each late renewal delays expiries by latePause, and those delays add up to at most latePausesMax. So it takes ten late
-// renewals a second to keep them suspended.
-//
-// One client with many leases renews them all late after a pause of its own, but within a moment. In an overload, late renewals
-// keep arriving. So the sum starts with the limit lateBurstMax, which grows four times as fast as their series lasts.
-const (
-	latePause     = 100 * time.Millisecond
-	lateBurstMax  = time.Second
-	latePausesMax = 10 * time.Second
-	overdueMax    = time.Minute
-)
 
 // later returns now+d, or never if that overflows.
 func later(now, d time.Duration) time.Duration {
@@ -167,31 +153,16 @@ func (c *leaseTimers) renew(now time.Duration, t *leaseTimer) (final bool) {
 	if t.expiring {
 		return false
 	}
-	c.noteLateness(now, t)
-	t.inherited, t.ends = false, later(now, t.ttl)
+	t.inherited, t.postponed, t.ends = false, false, later(now, t.ttl)
 	t.expires, t.checkpointAt = max(t.expires, t.ends), c.nextCheckpoint(now, t)
 	c.clearCheckpoint(t)
 	return !t.checkpointed
 }
 
-// noteLateness delays expiries if a renewal has only just come in time (E6).
-func (c *leaseTimers) noteLateness(now time.Duration, t *leaseTimer) {
-	isLate := t.ends-now < min(t.ttl/5, latePausesMax)
-	// A client that always renews at the last moment is not being delayed, so only the first of a series counts.
-	if isLate && !t.late {
-		if c.lastLate == 0 || now-c.lastLate > latePausesMax {
-			c.firstLate = now
-		}
-		c.lastLate = now
-		limit := min(lateBurstMax+4*(now-c.firstLate), latePausesMax)
-		c.lateUntil = min(max(c.lateUntil, now)+latePause, now+limit)
-	}
-	t.late = isLate
-}
-
-// earliestExpiry returns the time until which the rules E4 to E6 keep a lease alive.
-func (c *leaseTimers) earliestExpiry(t *leaseTimer) time.Duration {
-	return max(c.heldUntil, min(c.slowUntil, later(t.ends, t.ttl)), min(c.lateUntil, later(t.ends, overdueMax)))
+// postpone extends a lease whose time is over by the delays that the leader has measured in itself.
+func (c *leaseTimers) postpone(t *leaseTimer) {
+	t.expires = max(t.expires, c.heldUntil)                            // E4
+	t.expires = max(t.expires, min(c.slowUntil, later(t.ends, t.ttl))) // E5
 }
 
 // clearCheckpoint schedules the removal of the lease's checkpoint, if it has one.
@@ -220,6 +191,7 @@ func (c *leaseTimers) checkpointNow(now time.Duration, limit int) (due bool) {
 type dueLeases struct {
 	expired     []expiredLease
 	checkpoints []checkpoint
+	postponed   uint64 // the number of leases whose expiry was postponed instead
 }
 
 type expiredLease struct {
@@ -247,15 +219,23 @@ func (c *leaseTimers) takeDue(now time.Duration, limit int) (d dueLeases, next t
 		if t.dueAt > now || d.len() >= limit {
 			return d, t.dueAt
 		}
+		isOver := t.expires <= now
 		if c.resumed > 0 && t.ttl <= c.checkpointInterval { // no client could renew while the process was suspended
 			t.ends = max(t.ends, later(c.resumed, t.ttl))
 			t.expires = max(t.expires, t.ends)
 		}
-		if t.expires = max(t.expires, c.earliestExpiry(t)); t.expires <= now {
+		if isOver {
+			c.postpone(t)
+		}
+		if t.expires <= now {
 			t.expiring = true
 			heap.Pop(&c.heap)
 			d.expired = append(d.expired, expiredLease{t.id, t.since})
 			continue
+		}
+		if isOver && !t.postponed {
+			t.postponed = true
+			d.postponed++
 		}
 		if t.checkpointAt <= now {
 			t.checkpointed, t.checkpointAt = true, c.nextCheckpoint(now, t)

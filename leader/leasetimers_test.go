@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -33,64 +34,51 @@ func TestLeaseTimers_ClearACheckpointOfAnEarlierLease(t *testing.T) {
 	}
 }
 
-func TestLeaseTimers_WaitForRenewalsThatAreOnTheirWay(t *testing.T) {
-	const ttl, step = 10 * time.Second, 10 * time.Millisecond
-	for name, test := range map[string]struct {
-		clients  int
-		renews   func(client int, now time.Duration) bool
-		from, to time.Duration // when the abandoned lease must expire
-	}{
-		"timely renewals": {
-			1000, func(i int, now time.Duration) bool { return now%(ttl/2) == time.Duration(i/2)*step }, 35 * time.Second, 35 * time.Second,
-		},
-		"clients that always renew at the last moment": {
-			1000, func(i int, now time.Duration) bool { return now%(9*time.Second) == time.Duration(i%900)*step }, 35 * time.Second, 35 * time.Second,
-		},
-		"one client with many leases that pauses once": {
-			1000, func(_ int, now time.Duration) bool { return returning(0)(0, now) }, 35 * time.Second, 35 * time.Second,
-		},
-		"a fleet that returns over 30 s": {
-			3000, returning(step), 55 * time.Second, 70 * time.Second,
-		},
-		"a fleet that returns over 100 s": {
-			2000, returning(5 * step), 95 * time.Second, 95 * time.Second,
-		},
+func TestLeaseTimers_IgnoreTheHabitsOfOtherClients(t *testing.T) {
+	const clients, step = 1000, 10 * time.Millisecond
+	const granted, expires = 25 * time.Second, 35 * time.Second // of the abandoned lease
+	random := rand.New(rand.NewPCG(1, 0))
+	for name, pause := range map[string]func() time.Duration{
+		"timely":             func() time.Duration { return 3 * time.Second },
+		"at the last moment": func() time.Duration { return 9 * time.Second },
+		"irregular":          func() time.Duration { return 7*time.Second + time.Duration(random.IntN(200))*step },
 	} {
-		t.Run(name, func(t *testing.T) {
-			c := newLeaseTimers(time.Hour)
-			grant := func(now time.Duration, id int) {
-				c.observe(now, []state.LeaseChange{{Lease: state.Lease{ID: state.LeaseID(id), Granted: 10}, New: true}})
-			}
-			for i := range test.clients {
-				grant(0, i)
-			}
-			abandoned := state.LeaseID(test.clients)
-			for now := time.Duration(0); now <= test.to; now += step {
-				if now == 25*time.Second {
-					grant(now, int(abandoned))
-				}
-				for i := range test.clients {
-					if test.renews(i, now) {
-						c.renew(now, c.byID[state.LeaseID(i)])
-					}
-				}
-				d, _ := c.takeDue(now, 10_000)
-				if slices.Contains(d.expired, expiredLease{id: abandoned}) && now >= test.from {
-					return
-				}
-				if len(d.expired) > 0 && now < time.Minute {
-					t.Fatalf("%d leases have expired after %v", len(d.expired), now)
+		c := newLeaseTimers(time.Hour)
+		due := map[time.Duration][]state.LeaseID{granted: {clients}}
+		for id := range state.LeaseID(clients) {
+			due[time.Duration(id)*step] = []state.LeaseID{id}
+		}
+		for now := time.Duration(0); now <= expires; now += step {
+			for _, id := range due[now] {
+				c.update(now, state.Lease{ID: id, Granted: 10})
+				c.renew(now, c.byID[id])
+				if next := now + pause(); id != clients {
+					due[next] = append(due[next], id)
 				}
 			}
-			t.Errorf("the abandoned lease has outlasted %v", test.to)
-		})
+			var want []expiredLease
+			if now == expires {
+				want = []expiredLease{{id: clients}}
+			}
+			if d, _ := c.takeDue(now, 10_000); !slices.Equal(d.expired, want) || d.postponed > 0 {
+				t.Fatalf("%s: after %v, %v have expired and %d were postponed", name, now, d.expired, d.postponed)
+			}
+		}
 	}
 }
 
-// returning describes clients that renew every second until an overload begins at 20 s. From 29 s on, one resumes at each interval.
-func returning(interval time.Duration) func(client int, now time.Duration) bool {
-	return func(client int, now time.Duration) bool {
-		back := 29*time.Second + time.Duration(client)*interval
-		return (now <= 20*time.Second && now%time.Second == 0) || (now >= back && (now-back)%time.Second == 0)
+func TestLeaseTimers_CountAPostponedExpiryOnce(t *testing.T) {
+	c := newLeaseTimers(time.Hour)
+	c.update(0, state.Lease{ID: 1, Granted: 10})
+	c.update(0, state.Lease{ID: 2, Granted: 10})
+	var postponed uint64
+	for now := time.Second; now < 20*time.Second; now += time.Second {
+		c.slowUntil = now + time.Second
+		c.renew(now, c.byID[2])
+		d, _ := c.takeDue(now, 10)
+		postponed += d.postponed
+	}
+	if d, _ := c.takeDue(20*time.Second, 10); postponed != 1 || len(d.expired) != 1 {
+		t.Errorf("%d expiries were postponed, and then %v expired", postponed, d.expired)
 	}
 }

@@ -40,10 +40,6 @@ func (s lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.L
 // keepAlivesMax is how many leases of one stream are renewed together.
 const keepAlivesMax = 1000
 
-// periodicMin is the pause before a renewal from which it counts as periodic. The first renewal of a stream, and those that
-// follow each other closely, may have a caller that waits.
-const periodicMin = time.Second
-
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
 
 // LeaseKeepAlive renews all leases together whose requests have arrived during the
@@ -52,16 +48,13 @@ type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.Lea
 func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 	var received rpc.Messages
 	var ids []state.LeaseID
-	for responded := time.Now(); ; responded = time.Now() {
+	for {
 		if err := stream.RecvMsg(&received); err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
 		}
 		began := time.Now()
-		if began.Sub(responded) >= periodicMin {
-			s.fleet.gather(stream.Context())
-		}
 		ids = ids[:0]
 		for b := range received.All() {
 			var r pb.LeaseKeepAliveRequest
