@@ -34,7 +34,7 @@ import (
 // services are forwarded, except for the two streams that package merge serves.
 var services = []protoreflect.FullName{
 	"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "etcdserverpb.Cluster",
-	"etcdserverpb.Auth", "etcdserverpb.Maintenance", "v3lockpb.Lock", "v3electionpb.Election",
+	"etcdserverpb.Auth", "etcdserverpb.Maintenance", "v3lockpb.Lock", "v3electionpb.Election", "kvorum.heartbeat.Turns",
 }
 
 // forwarder forwards gRPC calls. Most requests and responses pass as the bytes

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -9,9 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/proxy/internal/merge"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -20,12 +20,12 @@ import (
 // member.
 type health struct {
 	pb.UnimplementedHealthServer
-	up      *upstream.Upstream
-	clients func() pace.Clients
+	up    *upstream.Upstream
+	pacer *merge.Pacer
 }
 
-func registerHealth(s *rpc.Server, up *upstream.Upstream, clients func() pace.Clients) {
-	pb.RegisterHealthServer(s, health{up: up, clients: clients})
+func registerHealth(s *rpc.Server, up *upstream.Upstream, pacer *merge.Pacer) {
+	pb.RegisterHealthServer(s, health{up: up, pacer: pacer})
 }
 
 func (h health) now() *pb.HealthCheckResponse {
@@ -42,6 +42,7 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if position := h.up.Position(ctx); position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
-	_ = grpc.SetTrailer(ctx, heartbeatpb.ClientsTrailer(h.clients()))
+	h.pacer.Book(time.Now())
+	_ = grpc.SetTrailer(ctx, h.pacer.Offer().Trailer())
 	return h.now(), nil
 }

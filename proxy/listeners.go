@@ -82,7 +82,7 @@ func openListeners(ctx context.Context, o Options, registry *metric.Registry) (_
 	}
 	options := listen.Options{
 		Credentials: credentials,
-		Metrics:     registry, // the number of connections paces a large fleet
+		Metrics:     registry, // the pacer reads the number of connections
 		Rejected: func(remote net.Addr, err error) {
 			o.Logger.Warn("rejected connection on client endpoint", "remote-addr", fmt.Sprint(remote), "error", err)
 		},

@@ -11,7 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/internal/serve/drain"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
@@ -31,9 +30,9 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	memory := memoryLimits(o)
 	calls := newMembers(up, memory, o)
 	connections := listen.ClientConnections(registry)
-	clients := func() pace.Clients { return max(pace.Clients(connections.Value()), up.Clients()) }
+	pacer := merge.NewPacer(func() int64 { return int64(connections.Value()) }, up.Budget().Offer)
 	watches := merge.NewWatches(merge.WatchOptions{
-		Upstream: up.HealthyStreams(), Limit: calls.limit, Clients: clients, Namespace: ns, Metrics: registry, Logger: o.Logger,
+		Upstream: up.HealthyStreams(), Limit: calls.limit, Pacer: pacer, Namespace: ns, Metrics: registry, Logger: o.Logger,
 	})
 	defer watches.Close()
 	up.BeginRead = watches.BeginRead
@@ -86,7 +85,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	if err := forwarder.register(server); err != nil {
 		return err
 	}
-	registerHealth(server, up, clients)
+	registerHealth(server, up, pacer)
 	inside.CallDirectly(server)
 
 	g, failed := errgroup.WithContext(context.WithoutCancel(ctx))

@@ -9,8 +9,7 @@ import (
 )
 
 func TestLargeFleet_KeepsShortLeasesWhenAMemberFreezes(t *testing.T) {
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		for i := range 12 {
 			p := c.program("", c.urls()...)
 			_, err := p.Register(within(t), "web", client.Instance{ID: fmt.Sprint(i), Addr: "127.0.0.1:80"}, &client.RegisterOptions{TTL: 3 * time.Second})

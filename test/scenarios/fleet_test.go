@@ -12,8 +12,11 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/base/knob"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -52,6 +55,13 @@ func (c *cluster) startProxy(namespace string) string {
 	})
 	time.Sleep(time.Second)
 	return "http://" + listen
+}
+
+// withLargeFleet is withCluster with servers that pace their clients as if there were thousands.
+func withLargeFleet(t *testing.T, test func(t *testing.T, c *cluster)) {
+	knob.PacedClients.Lower(1)
+	defer knob.PacedClients.Lower(0)
+	withCluster(t, nil, test)
 }
 
 // crowd gives each member the connections of a thousand idle clients.
@@ -131,8 +141,7 @@ const expiredLeases = "etcd_debugging_server_lease_expired_total"
 
 func TestLargeFleet_AnIdleMachineSendsOneHeartbeat(t *testing.T) {
 	testenv.Full(t)
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		c.setPool("1")
 		// The members' own catalogs send requests too, so the test compares two sizes. The store does not stand still.
 		rates := func(names ...string) (received, sent float64) {
@@ -166,15 +175,8 @@ func TestLargeFleet_AnIdleMachineSendsOneHeartbeat(t *testing.T) {
 
 func TestLargeFleet_OutlastsTheFailureOfAnyMember(t *testing.T) {
 	testenv.Full(t)
-	t.Run("1000", func(t *testing.T) { failEachMember(t, 1, 7*time.Second) })
-	t.Run("5000", func(t *testing.T) { failEachMember(t, 5, 9*time.Second) })
-}
-
-func failEachMember(t *testing.T, thousands int, limit time.Duration) {
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		for range thousands {
-			c.crowd()
-		}
+	const limit = 6 * time.Second
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		c.setPool("first")
 		var all []*machine
 		for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
@@ -209,8 +211,7 @@ func failEachMember(t *testing.T, thousands int, limit time.Duration) {
 }
 
 func TestProxy_ForwardsTheHeartbeatsOfItsClients(t *testing.T) {
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		url := c.startProxy("/team")
 		for _, name := range []string{"a", "b", "c", "d"} {
 			c.machine(name, c.program("", url))
@@ -235,10 +236,24 @@ func TestProxy_ForwardsTheHeartbeatsOfItsClients(t *testing.T) {
 	})
 }
 
+// checkHealthOften sends the health checks of some hundred idle clients, until stop is called.
+func (c *cluster) checkHealthOften(url string) (stop func()) {
+	health := healthpb.NewHealthClient(c.client(&member{url: url}).ActiveConnection())
+	ctx, stop := context.WithCancel(c.t.Context())
+	go func() {
+		for pause.For(ctx, 5*time.Millisecond) {
+			_, _ = health.Check(ctx, new(healthpb.HealthCheckRequest)) // the caller measures the effect
+		}
+	}()
+	return stop
+}
+
 func TestProxy_PacesTheFleetThatOnlyItCanSee(t *testing.T) {
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		url := c.startProxy("")
 		c.crowdAt(url)
+		defer c.checkHealthOften(url)()
+		time.Sleep(10 * time.Second)
 		const machines, seconds = 8, 30
 		for i := range machines {
 			c.machine(strconv.Itoa(i), c.program("", url))

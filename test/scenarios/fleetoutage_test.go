@@ -59,8 +59,7 @@ func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
 	testenv.Full(t)
 	for name, strike := range map[string]func(*member) func(){"frozen": (*member).freeze, "leaderless": (*member).cutOff} {
 		t.Run(name, func(t *testing.T) {
-			withCluster(t, nil, func(t *testing.T, c *cluster) {
-				c.crowd()
+			withLargeFleet(t, func(t *testing.T, c *cluster) {
 				c.setPool("first")
 				all := c.spreadMachines(20, "", c.urls()...)
 				calls := func() float64 { return c.total("grpc_server_started_total") / float64(len(all)) }
@@ -81,10 +80,7 @@ func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
 // would overload the cluster.
 func TestLargeFleet_IgnoresABriefLossOfTheLeader(t *testing.T) {
 	testenv.Full(t)
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		for range 4 {
-			c.crowd()
-		}
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		c.setPool("first")
 		all := c.spreadMachines(30, "", c.urls()...)
 		const checks = `grpc_server_started_total{grpc_method="Check"`
@@ -120,8 +116,7 @@ func TestLargeFleet_ResumesItsCalls(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withCluster(t, nil, func(t *testing.T, c *cluster) {
-				c.crowd()
+			withLargeFleet(t, func(t *testing.T, c *cluster) {
 				c.setPool("first")
 				c.enableUsers()
 				all := c.spreadMachines(6, "root", test.urls(c)...)
@@ -134,8 +129,7 @@ func TestLargeFleet_ResumesItsCalls(t *testing.T) {
 
 func TestLargeFleet_KeepsItsLeasesBehindATCPBalancer(t *testing.T) {
 	testenv.Full(t)
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		c.setPool("first")
 		followers := c.others(c.leader()) // an election would extend the leases
 		var all []*machine
@@ -161,8 +155,7 @@ func TestLargeFleet_KeepsItsLeasesBehindATCPBalancer(t *testing.T) {
 
 func TestLargeFleet_ReportsAnOutageWhileItWaits(t *testing.T) {
 	testenv.Full(t)
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		var log strings.Builder
 		defer stdlog.SetOutput(stdlog.Writer())
 		c.setPool("first")

@@ -68,14 +68,12 @@ func TestHeartbeat_NeitherRenewsNorRevealsWhatAnotherUserOwns(t *testing.T) {
 }
 
 func TestRenewals_AreNotConfirmedByALeaderWithoutAQuorum(t *testing.T) {
-	withCluster(t, nil, func(t *testing.T, c *cluster) {
-		c.crowd()
+	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		lease, _ := c.hold("k")
 		leader := c.leader()
 		send := heartbeatsOn(t, leader.dial())
 		renewals, err := pb.NewLeaseClient(leader.dial()).LeaseKeepAlive(within(t))
 		must(t, err)
-		time.Sleep(2 * time.Second) // so that its renewal counts as periodic
 		if r := send(lease); !slices.Equal(r.Intact, []bool{true}) {
 			t.Fatalf("with a quorum: %v", r)
 		}

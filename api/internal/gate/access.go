@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -328,6 +329,8 @@ var methods = map[string]rule{
 	electionpb.Election_Resign_FullMethodName:   {keys, write},
 	electionpb.Election_Leader_FullMethodName:   {keys, read},
 	electionpb.Election_Observe_FullMethodName:  {keys, read},
+
+	heartbeatpb.Turns_Take_FullMethodName: {user, read},
 
 	followpb.Follow_Status_FullMethodName:  {user, read},
 	followpb.Follow_Promote_FullMethodName: {root, write},

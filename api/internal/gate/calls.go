@@ -199,7 +199,7 @@ func (m *Method) finish(ctx context.Context, took time.Duration, err error) {
 	m.seconds.Observe(took.Seconds())
 }
 
-// logsSlowCalls excludes health checks too. In an outage, one from each client of a large fleet waits for a leader.
+// logsSlowCalls excludes health checks too. In an outage, one from each client may wait for a leader.
 func (m *Method) logsSlowCalls() bool {
 	return !m.waits && m.name != healthpb.Health_Check_FullMethodName
 }

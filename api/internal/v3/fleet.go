@@ -6,32 +6,38 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
-// fleet counts the clients of a member, and combines their periodic requests.
+// fleet paces the idle clients of a member, and combines their heartbeats.
 type fleet struct {
-	connections func() int64 // immutable
-	streams     atomic.Int64 // watch streams with heartbeats; behind a proxy, many share a connection
+	pace.Pacer
+	streams atomic.Int64 // watch streams with heartbeats; behind an HTTP/2 balancer, many share a connection
 
 	mu    sync.Mutex
 	round chan struct{} // closed when the gathered requests may continue; nil if there are none
 }
 
-func (f *fleet) clients() pace.Clients { return pace.Clients(max(f.connections(), f.streams.Load())) }
+func newFleet(connections func() int64) *fleet {
+	f := new(fleet)
+	f.Clients = func() int64 { return max(connections(), f.streams.Load()) }
+	return f
+}
 
-// gather delays a periodic request in a large fleet, so that it continues together with others.
+// offer returns the current pace.
+func (f *fleet) offer() *heartbeatpb.Offer {
+	return &heartbeatpb.Offer{Clients: f.Fleet(), IntervalMs: f.Interval().Milliseconds()}
+}
+
+// gather delays a periodic heartbeat, so that it continues together with others.
 //
 // Renewals and barriers share a round of messages between the members only if they are pending at the same time. A round
 // takes less than a millisecond, so nearly every renewal of a thousand idle clients would have its own, which costs several
 // times as much as the request itself.
 func (f *fleet) gather(ctx context.Context) {
-	delay := f.clients().Gather()
-	if delay == 0 {
-		return
-	}
 	select {
-	case <-f.join(delay):
+	case <-f.join(f.Interval().Gather()):
 	case <-ctx.Done():
 	}
 }

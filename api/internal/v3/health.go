@@ -12,7 +12,6 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/standby"
@@ -38,7 +37,7 @@ func (h health) status() pb.HealthCheckResponse_ServingStatus {
 	return pb.HealthCheckResponse_NOT_SERVING
 }
 
-// Check also reports the position for the IDs of writes, the lineage, and the size of a large fleet.
+// Check also reports the position for the IDs of writes, the lineage, and the interval of heartbeats.
 func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.HealthCheckResponse, error) {
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
@@ -53,7 +52,8 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(owncluster.Trailer, string(standby.ReportedLineage(h.backend.View()).Append(nil))))
-	_ = grpc.SetTrailer(ctx, heartbeatpb.ClientsTrailer(h.fleet.clients()))
+	h.fleet.Book(time.Now())
+	_ = grpc.SetTrailer(ctx, h.fleet.offer().Trailer())
 	return &pb.HealthCheckResponse{Status: result}, nil
 }
 

@@ -14,20 +14,20 @@ import (
 // heartbeat executes a heartbeat; see docs/decisions/0032-heartbeat.md. It returns no errors: after a response that confirms
 // nothing, the client makes ordinary calls, whose errors are reported, counted and audited.
 func (s *server) heartbeat(ctx context.Context, r *heartbeatpb.Request) *heartbeatpb.Response {
-	clients := s.fleet.clients()
-	if !r.Periodic || !clients.IsLarge() {
+	arrived := time.Now()
+	interval := s.fleet.Book(arrived)
+	if !r.Periodic { // a caller waits for it
 		return s.tryHeartbeat(ctx, r)
 	}
-	deadline := time.Now().Add(clients.Lateness())
 	s.fleet.gather(ctx)
 	response := s.tryHeartbeat(ctx, r)
-	if !response.Declined || !s.backend.Status().CutOff || !time.Now().Before(deadline) {
+	if !response.Declined || !s.backend.Status().CutOff {
 		return response
 	}
 
-	// A client whose heartbeat is declined checks all members, and moves its watchers. During an election, hundreds of a large
-	// fleet would do so, and their load would cause the next election. So the heartbeat waits briefly for a leader.
-	limited, cancel := context.WithDeadline(ctx, deadline)
+	// A client whose heartbeat is declined checks all members, and moves its watchers. During an election, the load of hundreds
+	// that do so would cause the next one. So the heartbeat waits for a leader until the client would check anyway.
+	limited, cancel := context.WithDeadline(ctx, arrived.Add(interval.Duration()/3))
 	defer cancel()
 	if s.backend.Barrier(limited) != nil {
 		return response
@@ -61,7 +61,8 @@ func (s *server) tryHeartbeat(ctx context.Context, r *heartbeatpb.Request) *hear
 	}
 	return &heartbeatpb.Response{
 		Intact: intact, Cluster: uint64(s.backend.Status().Cluster), Lineage: view.Lineage.ID[:], Revision: int64(view.Revision),
-		Authentication: view.Users().Enabled(), Position: state.RequestsOf(view).End.String(), Clients: int64(s.fleet.clients()),
+		Authentication: view.Users().Enabled(), Position: state.RequestsOf(view).End.String(),
+		Clients: s.fleet.Fleet(), IntervalMs: s.fleet.Interval().Milliseconds(),
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/metric"
@@ -109,7 +110,7 @@ type server struct {
 // Register registers all services with r.
 func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar) {
 	s := &server{options: o, gate: g, backend: b, snapshots: make(chan struct{}, snapshotsMax)}
-	s.fleet = &fleet{connections: o.Connections}
+	s.fleet = newFleet(o.Connections)
 	w := wrapped{r, calls}
 	pb.RegisterKVServer(w, kv{server: s})
 	pb.RegisterWatchServer(w, watches{server: s, metrics: newWatchMetrics(o.Metrics)})
@@ -119,6 +120,7 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 	pb.RegisterAuthServer(w, auth{server: s, logins: o.Logins})
 	lockpb.RegisterLockServer(w, lock{server: s})
 	electionpb.RegisterElectionServer(w, election{server: s})
+	heartbeatpb.RegisterTurnsServer(w, turns{server: s})
 	grpc_health_v1.RegisterHealthServer(w, health{backend: b, fleet: s.fleet, handBack: s.gate.HandBack, admission: s.gate.Admission})
 	if o.Follower != nil {
 		followpb.RegisterFollowServer(w, follow{follower: o.Follower})

@@ -80,7 +80,7 @@ func (w *watchSender) extensionOf(m watch.Message) *heartbeatpb.Extension {
 	switch h := w.heartbeats; {
 	case h == nil:
 	case m.Created && !m.Canceled:
-		return &heartbeatpb.Extension{Offer: &heartbeatpb.Offer{Clients: int64(w.fleet.clients())}}
+		return &heartbeatpb.Extension{Offer: w.fleet.offer()}
 	case m.Progress() && m.ID == watch.NoID:
 		h.notified = m.Revision
 		if r := h.pending; r != nil && r.Revision <= int64(m.Revision) {
@@ -94,10 +94,10 @@ func (w *watchSender) extensionOf(m watch.Message) *heartbeatpb.Extension {
 
 // following returns the source of the messages that are sent together with one that stream has just returned.
 //
-// In a large fleet, a progress notification follows the events. A machine applies a change of its folder once it knows that
-// the folder's releases have not changed too. Without the notification, every machine would read them.
+// On a stream with heartbeats, a progress notification follows the events. A machine applies a change of its folder once it
+// knows that the folder's releases have not changed too. Without the notification, every machine would read them.
 func (w *watchSender) following(ctx context.Context, stream *watch.Stream) func() (watch.Message, bool, error) {
-	if w.fleetDelay() == 0 {
+	if w.heartbeats == nil {
 		return stream.More
 	}
 	requested := false
@@ -112,13 +112,13 @@ func (w *watchSender) following(ctx context.Context, stream *watch.Stream) func(
 	}
 }
 
-// fleetDelay returns how long the stream gathers frequent events, which is zero unless its client is one of a large fleet.
+// fleetDelay returns how long the stream gathers frequent events, which is zero unless it has heartbeats.
 // When the instances of a service start together, each of its many clients then gets a few messages, not one per instance.
 func (w *watchSender) fleetDelay() time.Duration {
 	if w.heartbeats == nil {
 		return 0
 	}
-	return w.fleet.clients().EventDelay()
+	return w.fleet.Interval().EventDelay()
 }
 
 // pause returns after a delay, or when the response to a heartbeat needs a progress notification.

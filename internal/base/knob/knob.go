@@ -26,6 +26,9 @@ func newLimit(name string) *Limit {
 
 // The limits of members.
 var (
+	PacedClients = newLimit("paced-clients") // from which the interval of heartbeats is at its maximum; also at a proxy
+	TurnSeats    = newLimit("turn-seats")    // beyond it, background work waits for its turn
+
 	WatchQueue    = newLimit("watch-queue-events")   // beyond it, a stream drops events and reads history
 	WatchRecent   = newLimit("watch-recent-bytes")   // older history is read from the table
 	WatchPiece    = newLimit("watch-piece-bytes")    // of one piece of history, and of a fragment

@@ -72,6 +72,7 @@ type Store struct {
 	// These are nil within a member or proxy, which sends no heartbeats to itself.
 	Holdings *heartbeat.Holdings
 	Budget   *heartbeat.Budget
+	Turns    Turns
 }
 
 // NewStore returns the services of a connection. The options apply to each call. The size of responses is not

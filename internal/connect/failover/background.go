@@ -2,51 +2,73 @@ package failover
 
 import (
 	"context"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
 type backgroundKey struct{}
 
-// Background returns a context for gRPC calls that a client makes on its own, such as reports and reloads. All clients of a
-// large fleet make them at the same time, so they are often slow. They then go to the member that has responded last, wait
-// longer before it is probed, and are not sent while no member works; see heartbeat.Budget.Suspend.
+// Background returns a context for gRPC calls that a client makes on its own, such as reports and reloads. All clients make them
+// at the same time, and no caller waits for them. So they go to a member that has responded recently, and leave it no sooner
+// than an idle client would.
 func Background(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
 func isBackground(ctx context.Context) bool { return ctx.Value(backgroundKey{}) != nil }
 
-// awaitResumption precedes each attempt of a call.
-func (p *Pool) awaitResumption(ctx context.Context) {
-	if resumed := p.budget.Suspension(); resumed != nil && isBackground(ctx) {
-		select {
-		case <-resumed:
-		case <-ctx.Done():
-		case <-p.ctx.Done():
-		case <-time.After(heartbeat.DelayMax): // a standby cluster passes no probe, but serves reads
-		}
+// awaitMember holds a background call back while no member works, for at most the time by which its timeout is extended.
+//
+// The call could not succeed, and the leader does not count an outage against leases. But the calls of all clients would
+// queue in front of the heartbeats when the members return. The pending heartbeat usually makes the call unnecessary, so it
+// gets a head start.
+func (p *Pool) awaitMember(ctx context.Context) {
+	if !isBackground(ctx) || !p.isOut() {
+		return
 	}
+	began := time.Now()
+	held, cancel := context.WithTimeout(ctx, p.budget.Interval().Extend(0))
+	defer cancel()
+	for held.Err() == nil && p.isOut() {
+		p.awaitProbes(held, probeInterval, p.worksLocked)
+	}
+	limit := min(time.Since(began)/2, p.timing().slack)
+	pause.For(ctx, limit-rand.N(limit/2+1))
 }
 
-// passedLocked records that an endpoint has worked at some time.
-func (p *Pool) passedLocked(e *Endpoint, at time.Time) {
-	e.passed = at
-	if p.budget.Suspension() != nil {
-		p.budget.Resume(p.timingLocked().resumption)
+// isOut reports whether no member works. It then probes the endpoints in rotation, two in each interval, since no call may be
+// pending there.
+func (p *Pool) isOut() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.worksLocked() {
+		return false
 	}
+	probed := func(e *Endpoint) (began time.Time) {
+		if e.probe != nil {
+			began = e.probe.began
+		}
+		return began
+	}
+	idle := slices.DeleteFunc(slices.Clone(p.mu.endpoints), func(e *Endpoint) bool { return e.probe != nil && e.probe.isRunning() })
+	slices.SortFunc(idle, func(a, b *Endpoint) int { return probed(a).Compare(probed(b)) })
+	if len(idle) > 0 && time.Since(probed(idle[len(idle)-1])) >= max(p.budget.Interval().Duration()/2, probeInterval) {
+		p.probeLocked(idle[0])
+	}
+	return true
 }
 
-// Persist makes a small call whose failure would cause expensive ones, such as a reload. In a large fleet, it repeats that call
-// after transient errors until ctx ends.
-func Persist(ctx context.Context, budget *heartbeat.Budget, call func() error) error {
-	var retry pause.Backoff
-	for {
-		err := call()
-		if !Transient(err) || !budget.Clients().IsLarge() || !retry.Wait(ctx) || !budget.Wait(ctx, idleInterval) {
-			return err
-		}
+func (p *Pool) worksLocked() bool { return !slices.ContainsFunc(p.mu.endpoints, p.showsOutageLocked) }
+
+// showsOutageLocked reports whether an endpoint is silent or has no leader, and no other has responded meanwhile.
+func (p *Pool) showsOutageLocked(e *Endpoint) bool {
+	if !e.leaderless && p.stateLocked(e) != silent { // a standby fails its probes too, but serves reads
+		return false
 	}
+	return !slices.ContainsFunc(p.mu.endpoints, func(other *Endpoint) bool {
+		return other != e && !other.failed && other.heard.After(e.passed)
+	})
 }

@@ -68,7 +68,7 @@ func TestEndingOf(t *testing.T) {
 
 func TestRules_CoverEveryMethod(t *testing.T) {
 	methods := 0
-	for _, name := range []protoreflect.FullName{"etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1"} {
+	for _, name := range []protoreflect.FullName{"etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "kvorum.heartbeat"} {
 		protoregistry.GlobalFiles.RangeFilesByPackage(name, func(file protoreflect.FileDescriptor) bool {
 			for i := range file.Services().Len() {
 				service := file.Services().Get(i)

@@ -4,7 +4,7 @@
 //	F1: a request that may have been executed is repeated or abandoned only if it is safe to repeat. Request IDs
 //	    make that true for most writes.
 //	F2: a request is abandoned only after a probe has passed by a route that it can take instead.
-//	F3: a pool sends no probes while it is idle, except to find the end of an outage that has suspended its calls.
+//	F3: a pool sends no probes while it is idle.
 //	F4: a pool sends its requests to one lineage, and leaves that only after a survey (survey.go).
 //
 // # One state for each endpoint
@@ -13,7 +13,7 @@
 // requests are pending at an endpoint, a Pool probes it with gRPC health checks (monitor.go, probe.go), unless the client's
 // heartbeats have just shown that it works. Probes, the results of calls, and the checks of a proxy only record evidence.
 // The pure function judge turns that into one state (state.go), by which each call chooses its endpoint. Another one,
-// timingOf, has all times that depend on the size of the fleet, the number of endpoints or the client's leases (timing.go).
+// timingOf, has all times that depend on the member's interval, the number of endpoints or the client's leases (timing.go).
 //
 // # Three remedies
 //

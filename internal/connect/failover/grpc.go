@@ -122,7 +122,7 @@ func (p *Pool) invoke(
 func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 	next.conn = next.request.conn
 	for series, attempts := newSeries(), 0; ; attempts++ {
-		p.awaitResumption(ctx)
+		p.awaitMember(ctx)
 		mayMove, hasNext := p.prospects(ctx, &next)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
 		libraryRetries := !p.options.Proxy && len(p.Endpoints()) > 1

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 )
@@ -27,12 +26,11 @@ func (p *Pool) monitorLocked(e *Endpoint) {
 	}
 }
 
-// monitor probes an endpoint for as long as calls are pending there, or may be suspended because of it.
+// monitor probes an endpoint for as long as calls are pending there.
 func (p *Pool) monitor(e *Endpoint) {
 	for wait := probeDelay; wait == 0 || pause.For(p.ctx, wait); {
 		p.mu.Lock()
-		suspends := p.budget.Suspension() != nil && e.probe != nil && !e.probe.passed()
-		busy, early := len(e.pending) > 0 || e.suspected || suspends, time.Until(p.nextProbeLocked(e))
+		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
 		e.monitored, e.suspected = busy, false
 		slack := p.timingLocked().slack
 		p.mu.Unlock()
@@ -69,12 +67,9 @@ func (p *Pool) monitor(e *Endpoint) {
 func (p *Pool) leaveLocked(e *Endpoint) {
 	t, isSilent := p.timingLocked(), p.stateLocked(e) == silent
 	e.abandonLocked(func(c *call) bool {
-		// An application's call has an endpoint probed early, when it may only be slow. Moving the background calls of a large
-		// fleet for that would overload the other members, so they keep their own patience.
+		// An application's call has an endpoint probed early, when it may only be slow. If all clients moved their background
+		// calls for that, they would overload the other members.
 		if isSilent && time.Since(e.heard) < t.slackOf(c) {
-			return false
-		}
-		if c.background && t.waitsAtAll { // after an outage, the members do not all recover at the same moment
 			return false
 		}
 		return !c.needsNoLeader || isSilent
@@ -89,10 +84,7 @@ func (p *Pool) nextProbeLocked(e *Endpoint) time.Time {
 	t := p.timingLocked()
 	var next time.Time
 	for c := range e.pending {
-		due := e.passed.Add(t.idle)
-		if time.Since(c.waiting) < t.longWait && t.slackOf(c) == 0 {
-			due = e.passed.Add(probeInterval)
-		}
+		due := e.passed.Add(t.probeIntervalOf(c))
 		// A new call gets time to end.
 		if earliest := c.assigned.Add(probeDelay + t.slackOf(c)/2); due.Before(earliest) {
 			due = earliest
@@ -107,18 +99,14 @@ func (p *Pool) nextProbeLocked(e *Endpoint) time.Time {
 // examine probes an endpoint. If that fails, it returns the probe, and whether another endpoint passes one (F2).
 func (p *Pool) examine(ctx context.Context, e *Endpoint) (failed *probe, leave bool) {
 	p.mu.Lock()
-	own, limit := p.refreshLocked(e), e.probeLimit()
+	own, limit := p.refreshLocked(e), min(e.probeLimit(), p.timingLocked().overdueMax)
 	p.mu.Unlock()
 	if own.passesWithin(ctx, limit) {
 		return nil, false
 	}
 
 	p.mu.Lock()
-	isQueued := own.isRunning() && !own.awaitsLeader && p.stateLocked(e) < silent // behind other traffic
-	// Other failures, such as those of a standby cluster or a learner, say nothing about background calls.
-	if !isQueued && !p.options.Proxy && (own.isRunning() || isFault(own.err, fault.NoLeader)) {
-		p.budget.Suspend() // until any endpoint passes
-	}
+	isQueued := own.isRunning() && p.stateLocked(e) < silent // behind other traffic
 	p.mu.Unlock()
 	if isQueued {
 		return nil, false
@@ -147,8 +135,16 @@ func (p *Pool) stillFails(ctx context.Context, e *Endpoint, other *probe) bool {
 func (p *Pool) findWorking(ctx context.Context, e *Endpoint, own *probe) *probe {
 	var others []*probe
 	p.mu.Lock()
+	t := p.timingLocked()
+	slack := t.slack // that all pending calls have
+	for c := range e.pending {
+		slack = min(slack, t.slackOf(c))
+	}
 	for _, other := range p.mu.endpoints {
-		if other != e && other.isHealthy() {
+		switch {
+		case other == e, !other.isHealthy():
+		case other.leaderless && time.Since(other.probe.began) < slack: // all clients would poll it during an election
+		default:
 			others = append(others, p.probeLocked(other))
 		}
 	}

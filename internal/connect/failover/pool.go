@@ -52,7 +52,7 @@ type Pool struct {
 		probed    wake.Notifier // notified when a probe ends
 		learners  learnerSeries
 		spared    time.Time     // when considerSpare last opened a connection
-		period    time.Duration // see situation
+		ttl       time.Duration // see situation
 		turn      int           // index at which the endpoint search for a gRPC call begins
 		current   int           // index at which the endpoint search for an HTTP request begins
 
@@ -122,6 +122,7 @@ type call struct {
 	abandon    context.CancelCauseFunc // nil if it must not be abandoned
 	pin        pin
 	background bool // see Background
+	queues     bool // it waits for a turn
 
 	// Protected by Pool.mu.
 	endpoint      *Endpoint  // nil until one is chosen
@@ -180,7 +181,7 @@ func (a *plan) rank(e *Endpoint, s state) int {
 // chooseLocked assigns a call to the best usable endpoint, and returns its index, or -1 if there is none. Among equals,
 // it takes the first at or after the index from.
 func (p *Pool) chooseLocked(c *call, from int, usable func(*Endpoint) bool) int {
-	all, isPaced := p.mu.endpoints, p.timingLocked().slackOf(c) > 0
+	all := p.mu.endpoints
 	best, bestState, lowest := -1, working, math.MaxInt
 	for n := 0; n < len(all) && lowest > 0; n++ {
 		i := (from + n) % len(all)
@@ -188,11 +189,11 @@ func (p *Pool) chooseLocked(c *call, from int, usable func(*Endpoint) bool) int 
 		if !usable(all[i]) || !c.acceptsLocked(all[i], s) {
 			continue
 		}
-		if s < stalled && c.awaits != aCommit && !isPaced {
+		if s < stalled && c.awaits != aCommit && !c.background {
 			s = working // the call moves quickly if the endpoint has failed, so it needs no recent sign of life
 		}
 		if rank := c.rank(all[i], s); rank < lowest {
-			if best >= 0 && (!isPaced || bestState >= failing) {
+			if best >= 0 && (!c.background || bestState >= failing) {
 				p.refreshLocked(all[best]) // a skipped endpoint has no other way to show that it works
 			}
 			best, bestState, lowest = i, s, rank
@@ -231,8 +232,8 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 	p.scheduleCopyLocked(c) // stops the timer
 	if err == nil {
 		e.heard = time.Now()
-		if p.timingLocked().slackOf(c) > 0 { // a member that serves the calls of a large fleet must not get a probe for each
-			p.passedLocked(e, e.heard)
+		if c.background { // a member that serves these calls must not get a probe for each
+			e.passed = e.heard
 		}
 	} else if isTimeout(err) && time.Since(c.waiting) >= probeDelay { // otherwise the endpoint has had no chance
 		p.recordTimeoutLocked(e)

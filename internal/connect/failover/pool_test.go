@@ -29,7 +29,6 @@ import (
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -49,8 +48,8 @@ type member struct {
 	refusal   atomic.Pointer[fault.Fault] // the result of all calls but probes
 	id        atomic.Value                // the ID and position of the last call
 
-	lineage atomic.Pointer[lineage.Lineage] // nil for etcd and version 0.7
-	clients atomic.Int64                    // the size of the fleet that probes report
+	lineage  atomic.Pointer[lineage.Lineage] // nil for etcd and version 0.7
+	interval atomic.Int64                    // the milliseconds that probes report
 
 	losses atomic.Int64 // the number of further calls, other than probes, that get no response
 
@@ -71,7 +70,7 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	if isProbe {
 		m.probes.Add(1)
 		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.lineageID.Load(), Offset: m.offset.Load()}.String()))
-		s.SetTrailer(heartbeatpb.ClientsTrailer(pace.Clients(m.clients.Load())))
+		s.SetTrailer((&heartbeatpb.Offer{IntervalMs: m.interval.Load()}).Trailer())
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {
 			response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}

@@ -31,8 +31,8 @@ type knownPosition struct {
 // has not responded in time.
 func (p *Pool) Position(ctx context.Context) requestid.Position {
 	p.mu.Lock()
-	// In a large fleet, the position of the last heartbeat suffices. If a member finds it too old, the write starts over.
-	ageMax := p.timingLocked().reuse
+	// The position of the last heartbeat suffices. If a member finds it too old, the write starts over.
+	ageMax := p.timingLocked().slack
 	if isBackground(ctx) {
 		ageMax *= 4
 	}

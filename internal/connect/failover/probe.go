@@ -31,8 +31,6 @@ type probe struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	awaitsLeader bool // the member holds the check until it has a leader, so its duration means nothing
-
 	response // set before done is closed
 }
 
@@ -94,7 +92,7 @@ func (p *Pool) refreshLocked(e *Endpoint) *probe {
 func (p *Pool) probeLocked(e *Endpoint) *probe {
 	if r := e.probe; r == nil || !r.isRunning() {
 		e.probe = p.startProbeLocked(pin{endpoint: e})
-		if e.asked.IsZero() && e.probe.isRunning() && !e.probe.awaitsLeader {
+		if e.asked.IsZero() && e.probe.isRunning() {
 			e.asked = e.probe.began
 		}
 	}
@@ -111,23 +109,15 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 		return r
 	}
 	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), requestid.CaughtUpHeader, "true")
-	t, overdue, roundTrip := p.timingLocked(), e.probeLimit(), e.roundTrip
-	if r.awaitsLeader = t.waitsAtAll && e.refused; r.awaitsLeader {
-		ctx = metadata.AppendToOutgoingContext(ctx, requestid.ConfirmHeader, "true")
-	} else {
-		ctx = requireLeader(ctx)
-	}
-	ctx, r.cancel = context.WithCancel(ctx)
-	second := overdue + t.recheck
+	ctx, r.cancel = context.WithCancel(requireLeader(ctx))
+	overdue := e.probeLimit()
+	second := overdue + p.timingLocked().recheck
 	if time.Since(e.overtaken) < lossMemory {
 		second = promptBase + roundTrips*e.roundTrip
 	}
 	p.running.Go(func() {
 		defer r.cancel()
 		r.response = p.firstResponse(ctx, conn, second, overdue)
-		if r.awaitsLeader {
-			r.took = roundTrip
-		}
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -154,11 +144,12 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 		e.recovered = now
 	}
 	e.refused = isRefusal(r.err)
+	e.leaderless = e.refused && isFault(r.err, fault.NoLeader)
 	if e.failed {
 		return
 	}
-	e.heard, e.spare.due = now, time.Time{}
-	p.passedLocked(e, r.began)
+	e.heard, e.passed = now, r.began
+	e.spare.due = time.Time{}
 	e.roundTrip = min(max(r.took, e.roundTrip*3/4), roundTripMax)
 	if r.overtook {
 		e.overtaken = now
@@ -203,10 +194,8 @@ func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface,
 			return r
 		case <-time.After(delay):
 		}
-		if !p.timing().waitsAtAll {
-			send(later)
-			delay = interval + p.budget.Spend(probeTimeout)
-		}
+		send(later)
+		delay = interval + p.budget.Spend(probeTimeout)
 	}
 }
 
@@ -227,7 +216,7 @@ func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (
 		return requestid.Position{}, errForeign
 	}
 	if err == nil {
-		p.budget.Observe(heartbeatpb.ClientsOf(trailer))
+		p.budget.Observe(heartbeatpb.OfferOf(trailer))
 	}
 	switch {
 	case status.Code(err) == codes.Unimplemented:

@@ -55,12 +55,22 @@ func (p *Pool) awaitResponseLocked(c *call) {
 // limitLocked returns how long a call may wait for its response, or false unless it is waiting and may get a copy.
 func (p *Pool) limitLocked(c *call) (time.Duration, bool) {
 	e, t := c.endpoint, p.timingLocked()
-	if _, pending := e.pending[c]; !pending || c.waiting.IsZero() || c.abandon == nil || !c.isRepeatableLocked() || c.copies.blocked {
+	switch _, pending := e.pending[c]; {
+	case !pending, c.waiting.IsZero(): // it has its response
+		return 0, false
+	case c.abandon == nil, !c.isRepeatableLocked(): // F1
+		return 0, false
+	case c.copies.blocked:
 		return 0, false
 	}
 	limit, exists := e.callLimit(c.awaits, t, time.Now())
-	if exists && c.request == nil && (e.failed || p.stateLocked(e) == silent || len(c.tried) >= movesMin) {
-		return 0, false // the copy would replace the original, and fare no better (F2) or not be sent at all
+	if exists && c.request == nil { // the copy would replace the original
+		if e.failed || p.stateLocked(e) == silent { // it would fare no better (F2)
+			return 0, false
+		}
+		if len(c.tried) >= movesMin { // it would not be sent at all
+			return 0, false
+		}
 	}
 	if c.awaits == aCommit {
 		limit += t.slackOf(c)

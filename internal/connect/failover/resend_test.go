@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // holdElection lets the pool see that no member has a leader for a while.
@@ -67,20 +68,18 @@ func TestSlowStreams_FinishAlthoughTheirCopiesReplaceThem(t *testing.T) {
 	}
 }
 
-func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {
-	for _, size := range []int{1, 3} {
+func TestLargeFleet_LimitsTheCopiesOfReadsAtASlowMember(t *testing.T) {
+	// An only endpoint may be a balancer. For lossMemory after an election, it gets the copies that the budget allows.
+	for size, requestsMax := range map[int]int64{1: 7, 3: 1} {
 		simulate(t, size, func(t *testing.T, c *cluster) {
 			for _, m := range c.members {
-				m.clients.Store(5000)
+				m.interval.Store(pace.IntervalMax.Milliseconds())
 			}
 			c.reportLineage()
 			c.holdElection()
-			if resumed := c.pool.Budget().Suspension(); resumed != nil {
-				<-resumed // background calls resume after a random delay, which is not a part of the read
-			}
 			_, before := c.received()
 			n := c.slowRead(30 * time.Second)
-			if _, probes := c.received(); n != 1 || probes-before > 12 { // one in 5 s, each for the watch and the read
+			if _, probes := c.received(); n > requestsMax || probes-before > 14 { // one in 4.5 s, each for the watch and the read
 				t.Errorf("%d endpoints: %d requests and %d probes", size, n, probes-before)
 			}
 		})
@@ -90,7 +89,7 @@ func TestLargeFleet_SendsNoCopiesOfReadsToASlowMember(t *testing.T) {
 func TestLargeFleet_KeepsItsStreamAtAMemberThatWasSlowForACall(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		for _, m := range c.members {
-			m.clients.Store(5000)
+			m.interval.Store(pace.IntervalMax.Milliseconds())
 		}
 		c.failures(get)
 		s, err := pb.NewWatchClient(c.ActiveConnection()).Watch(Background(t.Context()))
@@ -119,7 +118,7 @@ func TestLargeFleet_KeepsItsStreamAtAMemberThatWasSlowForACall(t *testing.T) {
 func TestReconnecting_IsNotChargedWithoutASpare(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		for _, m := range c.members {
-			m.clients.Store(5000)
+			m.interval.Store(pace.IntervalMax.Milliseconds())
 		}
 		c.failures(get)
 		c.members[0].server.Stop()

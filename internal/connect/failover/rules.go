@@ -5,6 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 )
 
 // A rule says what happens to a gRPC call whose member fails.
@@ -96,6 +98,8 @@ var rules = map[string]rule{
 	"/v3electionpb.Election/Campaign": stays,
 	"/v3electionpb.Election/Proclaim": stays,
 	"/v3electionpb.Election/Resign":   stays,
+
+	heartbeatpb.Turns_Take_FullMethodName: restarts,
 
 	healthpb.Health_Check_FullMethodName: repeats,
 	healthpb.Health_List_FullMethodName:  repeats,

@@ -12,8 +12,6 @@ const (
 	spareDelay    = time.Second
 	sparePauseMin = spareDelay / 4
 	sparePauseMax = 4 * time.Second
-
-	outageSparePause = 20 * time.Second // for the whole pool; see timing.waitsAtAll
 )
 
 // spareRecord schedules the spare connections of an endpoint.
@@ -31,11 +29,14 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		return
 	}
 	s, t := &e.spare, p.timingLocked()
-	if t.waitsAtAll && (e.refused || time.Since(p.mu.spared) < outageSparePause) {
+	if len(p.mu.endpoints) > 1 && time.Since(p.mu.spared) < p.budget.Interval().Extend(0) {
 		return // the cluster is more likely to be at fault than the connections to all its members
 	}
 	if s.due.IsZero() {
 		s.due = failed.began.Add(t.firstSpare)
+		if len(p.mu.endpoints) > 1 && e.refused { // its connection works, and an election is likely
+			s.due = s.due.Add(p.budget.Interval().Extend(0))
+		}
 		s.pauses = pause.Backoff{Min: sparePauseMin, Max: sparePauseMax}
 	}
 	if s.trying || !t.opensSpares || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
@@ -56,7 +57,10 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	p.running.Go(func() {
 		p.budget.Wait(p.ctx, delayMax)
 		began := time.Now()
-		if !failed.passed() {
+		p.mu.Lock()
+		hasRecovered := s.due.IsZero()
+		p.mu.Unlock()
+		if !hasRecovered {
 			p.trySpare(e, current, limit)
 		}
 		p.mu.Lock()
@@ -86,7 +90,6 @@ func (p *Pool) trySpare(e *Endpoint, current *link, limit time.Duration) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.budget.Resume(0) // the connection has failed, not the cluster, so the leases were not extended
 	e.probe.cancel()
 	e.probe = r
 	p.recordLocked(e, r)

@@ -9,15 +9,16 @@ type evidence struct {
 	timedOut time.Time // when a call last reached its deadline
 
 	// From probes, and from the heartbeats that replace them.
-	passed    time.Time     // when it was last shown to work
-	asked     time.Time     // since when probes have had no response; zero if the last one has had one
-	failed    bool          // it has failed the last probe, or has rejected a call since for a reason that lasts
-	refused   bool          // a member has responded to the last probe that it cannot serve
-	recovered time.Time     // when a probe last passed after such a response
-	overtaken time.Time     // when a health check last remained without a response, although a later one passed
-	roundTrip time.Duration // a decaying maximum of the durations of health checks
-	lineageID uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
-	reported  time.Time     // when it last passed or returned a position
+	passed     time.Time     // when it was last shown to work
+	asked      time.Time     // since when probes have had no response; zero if the last one has had one
+	failed     bool          // it has failed the last probe, or has rejected a call since for a reason that lasts
+	refused    bool          // a member has responded to the last probe that it cannot serve
+	leaderless bool          // that was for lack of a leader
+	recovered  time.Time     // when a probe last passed after such a response
+	overtaken  time.Time     // when a health check last remained without a response, although a later one passed
+	roundTrip  time.Duration // a decaying maximum of the durations of health checks
+	lineageID  uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
+	reported   time.Time     // when it last passed or returned a position
 
 	// From the checks of a proxy.
 	discovered bool   // its address was not configured
@@ -47,7 +48,7 @@ const stallTime = 20 * time.Second
 // judge returns the state of an endpoint. silence is the time since anything has arrived on its connection, and lineageID is the
 // ID in the pool's position.
 func judge(e *evidence, t timing, silence time.Duration, lineageID uint64, now time.Time) state {
-	switch limit := e.probeLimit(); {
+	switch limit := min(e.probeLimit(), t.overdueMax); {
 	case !e.isHealthy() && (e.discovered || e.foreign):
 		return excluded
 	case !e.asked.IsZero() && now.Sub(e.asked) >= limit && silence >= limit: // otherwise the probe is queued behind other traffic
@@ -60,7 +61,7 @@ func judge(e *evidence, t timing, silence time.Duration, lineageID uint64, now t
 		return stalled
 	case lineageID != 0 && e.lineageID != lineageID:
 		return unrecorded
-	case now.Sub(e.heard) > t.fresh:
+	case now.Sub(e.heard) > time.Second+t.slack:
 		return quiet
 	}
 	return working

@@ -3,6 +3,8 @@ package failover
 import (
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 func TestJudge(t *testing.T) {
@@ -34,26 +36,25 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestTiming_ProbesBeforeHalfOfATTLHasPassed(t *testing.T) {
-	const ms = time.Millisecond
-	for ttl, want := range map[time.Duration]time.Duration{0: 5000 * ms, 30000 * ms: 5000 * ms, 3000 * ms: 1500 * ms, 600 * ms: 500 * ms} {
-		if got := timingOf(situation{fleet: 1000, endpoints: 3, hasHeard: true, period: ttl / 3}).idle; got != want {
-			t.Errorf("TTL %v: probes every %v, want %v", ttl, got, want)
+func TestTiming_FindsASilentMemberWithinHalfOfATTL(t *testing.T) {
+	for interval := pace.Interval(0); interval <= pace.IntervalMax; interval += pace.IntervalMax / 20 {
+		for ttl := 2 * time.Second; ttl <= time.Minute; ttl += time.Second {
+			for _, endpoints := range []int{1, 3} {
+				s := situation{interval: interval, ttl: ttl, endpoints: endpoints, hasHeard: true}
+				if silence := timingOf(s).idle + overdueBase; silence > min(ttl/2, 5*time.Second) {
+					t.Errorf("%+v: after %v", s, silence)
+				}
+			}
 		}
 	}
 }
 
-func TestTiming_WaitsForAStallOnlyAsLongAsItsLeasesAllow(t *testing.T) {
-	const ms = time.Millisecond
-	for ttl, want := range map[time.Duration]time.Duration{
-		0: 7500 * ms, 30000 * ms: 7500 * ms, 9000 * ms: 6500 * ms, 3000 * ms: 1500 * ms, 600 * ms: 500 * ms,
-	} {
-		if got := timingOf(situation{fleet: 5000, endpoints: 3, hasHeard: true, period: ttl / 3}).idle; got != want {
-			t.Errorf("TTL %v: probes every %v, want %v", ttl, got, want)
+func TestTiming_SendsNoProbeBetweenHeartbeats(t *testing.T) {
+	for _, interval := range []pace.Interval{pace.Interval(time.Second), pace.IntervalMax} {
+		s := situation{interval: interval, ttl: 10 * time.Second, endpoints: 3, hasHeard: true}
+		if idle := timingOf(s).idle; idle <= interval.Duration()+interval.Gather() {
+			t.Errorf("%+v: a probe after %v", s, idle)
 		}
-	}
-	if got := timingOf(situation{fleet: 5000, endpoints: 1}).idle; got != 5000*ms {
-		t.Errorf("an only endpoint is probed every %v", got)
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -29,6 +28,7 @@ func (p *Pool) newStream(
 		ctx = metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false")
 	}
 	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries()}
+	s.queues = method == heartbeatpb.Turns_Take_FullMethodName
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
 	}
@@ -47,6 +47,7 @@ type stream struct {
 	pool   *Pool
 	caller context.Context
 	rule   rule
+	queues bool // see call
 	open   func(_ context.Context, finish func(error)) (grpc.ClientStream, error)
 
 	// The current attempt. Only a stream with one request has several, and its caller has sent that before it receives.
@@ -60,9 +61,9 @@ func (s *stream) resumes() bool  { return s.rule == resumes || s.rule == renews 
 func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restartsList }
 
 func (s *stream) attempt(next plan) error {
-	s.pool.awaitResumption(s.caller)
+	s.pool.awaitMember(s.caller)
 	c := s.pool.newCall(s.caller, next, s.rule != stays)
-	c.resent = len(next.tried)
+	c.resent, c.queues = len(next.tried), s.queues
 	if s.rule == renews {
 		s.pool.mu.Lock()
 		c.resent = s.pool.mu.renewalsResent
@@ -109,8 +110,8 @@ func (s *stream) RecvMsg(m any) error {
 				err = ErrAbandoned // it restarts even without another endpoint
 			}
 		}
-		if isFault(err, fault.NoLeader) && s.leaveLeaderless() {
-			return ErrUnavailable
+		if isFault(err, fault.NoLeader) && s.call.background {
+			s.leaveLeaderless()
 		}
 		if s.resumes() && errors.Is(err, ErrLearner) && s.leaveLearner() {
 			return errLearnerUnavailable
@@ -134,6 +135,9 @@ func (s *stream) RecvMsg(m any) error {
 	}
 	if c.endpoint != nil {
 		c.endpoint.heard = time.Now()
+		if c.background { // as in Pool.finish
+			c.endpoint.passed = c.endpoint.heard
+		}
 		p.mu.learners = learnerSeries{}
 		p.observeLocked(c.endpoint, extension)
 	}
@@ -143,7 +147,7 @@ func (s *stream) RecvMsg(m any) error {
 // observeLocked records the extension of a watch response, which may be nil. A heartbeat shows all that a probe does.
 func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	if offer := x.GetOffer(); offer != nil {
-		p.budget.Observe(pace.Clients(offer.Clients))
+		p.budget.Observe(offer)
 	}
 	if x.GetResponse().GetDeclined() {
 		p.suspectLocked(e)
@@ -151,9 +155,9 @@ func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	var id lineage.ID
 	copy(id[:], x.GetResponse().GetLineage())
 	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
-		p.budget.Observe(pace.Clients(r.Clients))
+		p.budget.Observe(&heartbeatpb.Offer{Clients: r.Clients, IntervalMs: r.IntervalMs})
 		p.reportLocked(e, requestid.ParsePosition(r.Position))
-		p.passedLocked(e, e.heard)
+		e.passed = e.heard
 	}
 }
 
@@ -176,18 +180,15 @@ func (s *stream) restart(cause error) error {
 	return s.CloseSend()
 }
 
-// leaveLeaderless makes later calls avoid the endpoint of a stream that has ended for lack of a leader, if it runs in the
-// background of a large fleet. There, the member ends it before a probe is due. It reports whether the stream should move.
-func (s *stream) leaveLeaderless() bool {
-	p := s.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if s.call.endpoint == nil || p.timingLocked().slackOf(s.call) == 0 {
-		return false
+// leaveLeaderless makes later calls avoid the endpoint of a stream that has ended for lack of a leader. The member may end it
+// before a probe is due.
+func (s *stream) leaveLeaderless() {
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	if e := s.call.endpoint; e != nil {
+		e.failed = true
+		s.pool.suspectLocked(e) // the others may have no leader either
 	}
-	s.call.endpoint.failed = true
-	p.suspectLocked(s.call.endpoint) // the others may have no leader either
-	return true
 }
 
 // learnerSeries is a time in which streams have reached only learners.

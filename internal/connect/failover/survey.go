@@ -147,7 +147,7 @@ func holdRejected(ctx context.Context) { pause.For(ctx, pause.BackoffMax) }
 // startSurveyLocked starts a survey, unless one is running or recent.
 func (p *Pool) startSurveyLocked() {
 	own, conn, endpoints := &p.mu.own, p.mu.conn, p.mu.endpoints
-	if own.running != nil || conn == nil || time.Since(own.surveyed) < probeInterval+p.timingLocked().reuse {
+	if own.running != nil || conn == nil || time.Since(own.surveyed) < probeInterval+p.timingLocked().slack {
 		return
 	}
 	own.running = make(chan struct{})
@@ -182,7 +182,7 @@ func (p *Pool) survey(ctx context.Context) ownCluster {
 		p.mu.Unlock()
 		limit := verifyTimeOf(ctx)
 		if isFirst && isBackground(ctx) {
-			limit = probeTimeout // until a member has reported the size of the fleet, nothing else would restrain the call
+			limit = probeTimeout // until a member has reported its interval, nothing else would restrain the call
 		}
 		select {
 		case <-running:
@@ -239,7 +239,7 @@ func (p *Pool) ask(ctx context.Context, conn grpc.ClientConnInterface, to pin) (
 	if err != nil && status.Code(err) != codes.Unimplemented {
 		return reply{}, false
 	}
-	p.budget.Observe(heartbeatpb.ClientsOf(trailer))
+	p.budget.Observe(heartbeatpb.OfferOf(trailer))
 	r, _ := replyOf(trailer)
 	r.superseded = response.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING
 	return r, true

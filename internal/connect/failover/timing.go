@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -12,26 +13,22 @@ import (
 
 // situation is what the times of a pool depend on.
 type situation struct {
-	fleet     pace.Clients
+	interval  pace.Interval
+	ttl       time.Duration // the shortest of the client's leases; 0 without any
 	endpoints int
-	period    time.Duration // the shortest time between two renewals of a lease, at most a third of its TTL; 0 without leases
-	allowance time.Duration // see heartbeat.Budget.Allowance
 	age       time.Duration // of the pool
-	suspended bool          // see heartbeat.Budget.Suspend
 	hasHeard  bool          // an endpoint has responded
 }
 
-// timing is all that a pool does differently in a large fleet, with one endpoint, or at its start.
+// timing is all that a pool does differently at a longer interval, with one endpoint, or at its start.
 type timing struct {
-	slack    time.Duration // how much more patient than an application's call one in the background is
-	fresh    time.Duration // how long a response shows that an endpoint is alive
-	idle     time.Duration // the interval of probes while only streams, long polls and background calls are pending
-	longWait time.Duration // a call that has waited this long at a working member is a long poll, or is slow because the member is
-	recheck  time.Duration // added to the time after which a probe sends its second health check
-	reuse    time.Duration // how long the pool uses a position or a survey, beyond the time in a small fleet
+	// slack is how much later than an application's call an idle client leaves a silent member. It is also how long a pool
+	// relies on what the last heartbeat has shown.
+	slack time.Duration
 
-	resumption time.Duration // the longest delay of suspended calls after an outage
-	waitsAtAll bool          // one health check waits at each endpoint for the end of an outage, and is not repeated
+	idle       time.Duration // the interval of probes while only streams and long polls are pending
+	overdueMax time.Duration // limits evidence.probeLimit, which grows at a member that is slow before it fails
+	recheck    time.Duration // added to the time after which a probe sends its second health check
 
 	firstSpare         time.Duration // how long the probes of all endpoints must have failed before a spare connection is opened
 	opensSpares        bool
@@ -43,52 +40,47 @@ const (
 	newcomerTime = time.Minute
 )
 
-// stall returns the part of pace.Clients.Stall that a client can afford to wait.
-func (s situation) stall() time.Duration {
-	switch {
-	case s.endpoints == 1: // it needs that time for spare connections
-		return 0
-	case s.period > 0: // a second and a sixth of the TTL remain for the probe and a renewal
-		return min(s.fleet.Stall(), max(s.period-time.Second, 0))
-	}
-	return s.fleet.Stall()
-}
-
 func timingOf(s situation) timing {
-	t := timing{slack: s.fleet.Slack(), reuse: s.fleet.Slack(), longWait: probeTimeout, opensSpares: true}
-	t.resumption, t.waitsAtAll = t.slack, s.suspended && s.endpoints > 1 // an only endpoint may lead to another member each time
-	if s.period > 0 {
-		t.resumption = min(t.resumption, s.period)
-		// The slack ends when half of a TTL has passed, which leaves time to renew the lease at another member.
-		t.slack = min(t.slack, max(s.period*3/2-probeInterval, 0))
-	}
-	t.slack += max(s.stall(), s.allowance) // a member that has just been slow is more likely to be busy than to have failed
-	t.firstSpare = spareDelay + s.allowance
-	t.fresh, t.idle = time.Second+t.slack, probeInterval+t.slack
-	if s.fleet.IsLarge() {
-		t.longWait = idleInterval
-	}
+	t := timing{firstSpare: spareDelay, opensSpares: true}
+	// The probe of an idle client becomes overdue at the moment at which its heartbeat is missed.
+	ttl := cmp.Or(s.ttl, pace.NoLease)
+	t.slack = max(s.interval.Silence(ttl)-probeInterval-overdueBase, 0)
+	t.idle = probeInterval + t.slack
 	switch {
 	case s.endpoints == 1:
-		// In a large fleet, a refusal often means an election under overload, which copies would prolong.
-		t.idle, t.copiesAfterRefusal = max(t.idle, idleInterval), !s.fleet.IsLarge()
-		t.firstSpare -= min(s.fleet.Slack(), spareDelay/2) // the slack has used up the time that is left for its only remedy
+		t.idle, t.copiesAfterRefusal = max(t.idle, min(idleInterval, ttl/2-overdueBase)), true
+		t.firstSpare -= min(t.slack, spareDelay/2) // the slack has used up the time that is left for its only remedy
 	case !s.hasHeard && s.age < newcomerTime:
 		// The members are more likely to be busy with other new clients than to have failed together. A newcomer does not
-		// know the size of the fleet, so its budget would not restrain it. It waits for its first requests and connections.
+		// know the interval, so its budget would not restrain it. It waits for its first requests and connections.
 		t.recheck, t.opensSpares = probeTimeout, false
 	default:
-		t.recheck = s.fleet.Slack() + s.allowance // the other endpoints are a better remedy
+		t.recheck = 3 * t.slack // the other endpoints are a better remedy
 	}
+	t.overdueMax = max(ttl/2-t.idle, overdueBase)
 	return t
 }
 
-// slackOf returns the additional patience of a call.
+// slackOf returns the part of the slack that applies to a call.
 func (t timing) slackOf(c *call) time.Duration {
-	if c.background {
+	switch {
+	case c.background && c.queues:
+		return 4 * t.slack // no lease depends on it, and the probes of thousands that wait would overload the member
+	case c.background:
 		return t.slack
 	}
 	return 0
+}
+
+// probeIntervalOf returns how often a pending call needs a sign that its endpoint works.
+func (t timing) probeIntervalOf(c *call) time.Duration {
+	switch waited := time.Since(c.waiting); {
+	case waited >= probeTimeout: // an idle stream, or a long poll
+		return max(t.idle, t.slackOf(c))
+	case waited >= idleInterval: // its endpoint has passed several probes, so it is a long poll or the member is slow
+		return probeInterval + max(t.slack, t.slackOf(c))
+	}
+	return probeInterval + t.slackOf(c)
 }
 
 func (p *Pool) timing() timing {
@@ -99,21 +91,20 @@ func (p *Pool) timing() timing {
 
 func (p *Pool) timingLocked() timing {
 	return timingOf(situation{
-		fleet: p.budget.Clients(), endpoints: len(p.mu.endpoints), period: p.mu.period, age: time.Since(p.created),
-		allowance: p.budget.Allowance(), suspended: p.budget.Suspension() != nil,
+		interval: p.budget.Interval(), ttl: p.mu.ttl, endpoints: len(p.mu.endpoints), age: time.Since(p.created),
 		hasHeard: slices.ContainsFunc(p.mu.endpoints, func(e *Endpoint) bool { return !e.heard.IsZero() }),
 	})
 }
 
 // FollowHoldings shortens the pool's times as far as the leases of its client need that, until ctx ends. An owner removes its
-// holding while it renews the lease itself, which is when the times matter most. So a period is remembered for a while.
+// holding while it renews the lease itself, which is when the times matter most. So a TTL is remembered for a while.
 func (p *Pool) FollowHoldings(ctx context.Context, holdings *heartbeat.Holdings) {
 	const memory = time.Minute
 	for seen := (time.Time{}); ctx.Err() == nil; {
-		period, added := holdings.Period()
+		_, ttl, added := holdings.Shortest()
 		p.mu.Lock()
-		if period <= p.mu.period || time.Since(seen) > memory {
-			p.mu.period, seen = min(period, time.Hour), time.Now()
+		if ttl <= p.mu.ttl || time.Since(seen) > memory {
+			p.mu.ttl, seen = ttl, time.Now()
 		}
 		for _, e := range p.mu.endpoints {
 			wake.Up(e.wake)

@@ -19,7 +19,7 @@ const repeatTimeout = 10 * time.Second
 
 // write sends a write with an ID and a position, if the cluster supports them. It keeps those of a proxy's client.
 func (p *Pool) write(ctx context.Context, r *request) error {
-	p.awaitResumption(ctx) // before it takes a position, which would age meanwhile
+	p.awaitMember(ctx) // before it takes a position, which would age meanwhile
 	given, _ := metadata.FromOutgoingContext(ctx)
 	hasID := slices.ContainsFunc(given[requestid.Header], func(id string) bool { return id != "" })
 	if texts := given[requestid.PositionHeader]; len(texts) > 0 {

@@ -7,13 +7,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 )
 
-func TestBudget_DelaysNothingInASmallFleet(t *testing.T) {
+func TestBudget_DelaysNothingAtAServerWithoutAnInterval(t *testing.T) {
 	var b Budget
-	b.Observe(200)
+	b.Observe(heartbeatpb.OfferOf(nil))
 	for range 1000 {
-		if delay := b.Spend(DelayMax) + b.Stagger(DelayMax); delay != 0 {
+		if delay := b.Spend(DelayMax); delay != 0 {
 			t.Fatalf("a delay of %v", delay)
 		}
 	}
@@ -23,8 +25,7 @@ func TestBudget_IsSharedByAllRepetitionsOfAClient(t *testing.T) {
 	for _, loops := range []int{1, 10} {
 		synctest.Test(t, func(t *testing.T) {
 			var b Budget
-			b.Observe(1200) // one repetition a second
-			b.Observe(3)    // from a member that has just started
+			b.Observe(&heartbeatpb.Offer{IntervalMs: 500}) // one repetition a second
 			for range burst {
 				if delay := b.Spend(DelayMax); delay != 0 {
 					t.Errorf("one of the first repetitions waits for %v", delay)
@@ -48,23 +49,9 @@ func TestBudget_IsSharedByAllRepetitionsOfAClient(t *testing.T) {
 			if delay := b.Spend(time.Millisecond); delay > time.Millisecond {
 				t.Errorf("an urgent repetition waits for %v", delay)
 			}
-		})
-	}
-}
-
-func TestBudget_AdmitsFewerLoadsAtASlowMember(t *testing.T) {
-	for latency, isDelayed := range map[time.Duration]bool{10 * time.Millisecond: false, time.Second: true} {
-		synctest.Test(t, func(t *testing.T) {
-			var b Budget
-			b.Observe(2500)
-			began := time.Now()
-			var loads sync.WaitGroup
-			for range 50 {
-				loads.Go(func() { _ = b.Admit(t.Context(), func() error { time.Sleep(latency); return nil }) })
-			}
-			loads.Wait()
-			if each := time.Since(began) / 50; (isDelayed && each < 3*latency) || (!isDelayed && each != latency) {
-				t.Errorf("with a latency of %v, one load was admitted every %v", latency, each)
+			b.Refill()
+			if delay := b.Spend(DelayMax); delay != 0 {
+				t.Errorf("after a confirmed heartbeat, a repetition waits for %v", delay)
 			}
 		})
 	}

@@ -7,18 +7,25 @@
 package heartbeat
 
 import (
-	"math"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
+
+// ErrUnconfirmed reports an outage while the call that replaces a missed heartbeat is still pending.
+var ErrUnconfirmed = status.Error(codes.Unavailable, "no member has confirmed a request in time")
 
 // A Holding is leases and keys that a client has written, and wants to keep as they are.
 type Holding struct {
 	Parts   []*heartbeatpb.Holding // it is intact if all parts are
 	Period  time.Duration          // the longest time between two renewals
+	TTL     time.Duration          // the shortest of its leases; by default, and at least, three periods
 	Renewed time.Time              // when the last renewal was sent
 }
 
@@ -99,15 +106,15 @@ func (hs *Holdings) AreCarried() bool {
 	return hs.carriers > 0
 }
 
-// Period returns the shortest period of the holdings, and a channel that is closed when another one is added.
-func (hs *Holdings) Period() (shortest time.Duration, added <-chan struct{}) {
+// Shortest returns the shortest period and TTL of the holdings, and a channel that is closed when another one is added.
+func (hs *Holdings) Shortest() (period, ttl time.Duration, added <-chan struct{}) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	shortest = math.MaxInt64
+	period, ttl = pace.NoLease, pace.NoLease
 	for e := range hs.entries {
-		shortest = min(shortest, e.Period)
+		period, ttl = min(period, e.Period), min(ttl, max(e.TTL, 3*e.Period))
 	}
-	return shortest, hs.added.Next()
+	return period, ttl, hs.added.Next()
 }
 
 // Begin returns a heartbeat with the holdings that cannot wait for the next one, which follows after interval. The caller

@@ -12,7 +12,7 @@ import (
 type heartbeats struct {
 	offered   bool
 	confirmed bool                       // a response has arrived since the last tick of the monitor
-	clients   pace.Clients               // as the server has last reported
+	interval  pace.Interval              // as the server has last reported
 	pending   chan *heartbeatpb.Response // capacity 1; nil unless a heartbeat waits for its response
 }
 
@@ -45,7 +45,7 @@ func (s *Stream) Heartbeat(r *heartbeatpb.Request) <-chan *heartbeatpb.Response 
 
 func (h *heartbeats) finish(r *heartbeatpb.Response) {
 	if r.Confirms() {
-		h.confirmed, h.clients = true, pace.Clients(r.Clients)
+		h.confirmed, h.interval = true, pace.IntervalOf(r.IntervalMs)
 	}
 	if h.pending != nil {
 		h.pending <- r
@@ -58,7 +58,7 @@ func (ws *watchers) takeExtension(r *pb.WatchResponse) (isEmpty bool) {
 	x := heartbeatpb.Of(r)
 	switch {
 	case x.GetOffer() != nil:
-		ws.heartbeats.offered, ws.heartbeats.clients = true, pace.Clients(x.Offer.Clients)
+		ws.heartbeats.offered, ws.heartbeats.interval = true, pace.IntervalOf(x.Offer.IntervalMs)
 		ws.progress.ordering, ws.keepsDeletions = Ordered, true
 	case x.GetResponse() != nil:
 		ws.heartbeats.finish(x.Response)

@@ -65,13 +65,9 @@ func (s *Stream) monitor(c *connection) {
 		case <-c.ctx.Done():
 			return
 		}
-		if s.options.Budget.Suspension() != nil {
-			timer.Reset(tick)
-			continue
-		}
 		s.mu.Lock()
 		// Heartbeats break the silence and advance the watchers, so the stream then sends no requests of its own.
-		timer.Reset(max(tick, s.mu.heartbeats.clients.Heartbeat()))
+		timer.Reset(max(tick, s.mu.heartbeats.interval.Duration()))
 		if s.mu.heartbeats.confirmed {
 			s.mu.heartbeats.confirmed, untracked = false, 0
 		}

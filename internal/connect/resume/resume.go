@@ -22,8 +22,8 @@
 //	RS1: a watcher receives each event once and in order, however often the connection breaks.
 //	RS2: a watcher is confirmed or rejected once, and keeps its ID.
 //	RS3: a progress notification advances a watcher only if its server is known to send it after the events.
-//	RS4: a connection on which the server has stopped responding is replaced after six seconds, or up to twenty in a large fleet.
-//	     There, time in which no member works does not count.
+//	RS4: a connection on which the server has stopped responding is replaced after six seconds, or six of its
+//	     intervals of heartbeats if that is longer.
 package resume
 
 import (
@@ -39,7 +39,6 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
 // Options configures a Stream. Open and Resumes are required.
@@ -51,7 +50,7 @@ type Options struct {
 	Resumes func(error) bool
 
 	// LeaderWait is how long to try further members after one has ended the stream because it has no leader. That
-	// member may only be starting or cut off. By default, the first such error is final. It applies only if the
+	// member may only be starting or cut off. By default, Resumes decides. It applies only if the
 	// stream's context requires a leader.
 	LeaderWait time.Duration
 
@@ -63,9 +62,6 @@ type Options struct {
 	// notifications that it has requested, and a request may have no response. By default, it also receives those that
 	// the stream requests for itself, and its request is repeated every second until it has a response.
 	Transparent bool
-
-	// Budget may be nil. While it is suspended, no other connection would be better, so silence does not count.
-	Budget *heartbeat.Budget
 
 	// Receive returns the next response with the events of all its fragments, since a watcher cannot resume within a
 	// revision. By default, their size is not limited.
@@ -177,6 +173,9 @@ func (s *Stream) resumes(err error, accepted bool) bool {
 		return true
 	}
 	if !coord.Is(err, rpctypes.ErrNoLeader) {
+		return s.options.Resumes(err)
+	}
+	if s.options.LeaderWait == 0 && requiresLeader(s.ctx) {
 		return s.options.Resumes(err)
 	}
 	if s.leaderless.IsZero() {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/resume"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // A feed is the watch stream and the probe that the views of one store share.
@@ -27,7 +29,8 @@ import (
 // So a feed passes both to each of its followers, which compare them with their own positions.
 //
 // A failure of the stream or the probe ends the feed, and the sessions of all its followers. The next session starts a
-// new one.
+// new one. But a feed that carries heartbeats outlasts a short outage, which it only reports. Otherwise all clients would
+// afterwards read all their keys again, and renew each lease separately until then.
 type feed struct {
 	// Immutable.
 	store   coord.Store
@@ -37,6 +40,8 @@ type feed struct {
 	early   chan struct{} // capacity 1: a follower wants the next probe now
 	joined  chan struct{} // capacity 1: the interval of probes may have changed
 	running sync.WaitGroup
+
+	carries atomic.Bool // a server has offered heartbeats on the stream
 
 	mu struct {
 		sync.Mutex
@@ -50,8 +55,8 @@ var feeds = struct {
 	byClient map[pb.WatchClient]*feed
 }{byClient: map[pb.WatchClient]*feed{}}
 
-// moveSpread is the time within which the clients of a member that has stopped resume their watches elsewhere.
-const moveSpread = 2 * time.Second
+// outageMax is how long a feed that carries heartbeats waits for the store.
+const outageMax = 30 * time.Second
 
 // errOldToken ends a feed whose token was valid when its stream was opened, and may no longer be.
 var errOldToken = errors.New("the watch stream needs a new token")
@@ -116,13 +121,38 @@ func newFeed(ctx context.Context, store coord.Store) *feed {
 
 // movesOn reports whether a stream that has ended continues at another member.
 func (fd *feed) movesOn(err error) bool {
-	if errors.Is(err, failover.ErrAbandoned) || errors.Is(err, resume.ErrSilent) {
-		return fd.isSameStore()
+	switch {
+	case errors.Is(err, failover.ErrAbandoned), errors.Is(err, resume.ErrSilent): // only its member has failed
+	case fd.outlasts(err):
+		fd.report(err)
+	default:
+		return false
 	}
-	// A member that stops must not make its share of a large fleet read all keys again. In a small one, reading is cheap,
-	// and reports an outage sooner.
-	return fd.store.Budget.Clients().IsLarge() && failover.Transient(err) &&
-		pause.For(fd.ctx, fd.store.Budget.Stagger(moveSpread)) && fd.isSameStore()
+	return fd.isSameStore()
+}
+
+func (fd *feed) outlasts(err error) bool { return fd.carries.Load() && failover.Transient(err) }
+
+func (fd *feed) report(err error) {
+	for _, f := range fd.followers() {
+		f.report(err)
+	}
+}
+
+// repeat calls read until it succeeds, or until the feed has to end.
+func (fd *feed) repeat(ctx context.Context, read func() error) error {
+	var retry pause.Backoff
+	for began := time.Now(); ; {
+		err := read()
+		if ctx.Err() != nil || !fd.outlasts(err) {
+			return err
+		}
+		if time.Since(began) > outageMax {
+			return err
+		}
+		fd.report(err)
+		pause.For(ctx, retry.Next()+fd.store.Budget.Spend(2*pace.IntervalMax.Duration()))
+	}
 }
 
 func (fd *feed) followers() []*follower {
@@ -189,7 +219,12 @@ func (fd *feed) isSameStore() bool {
 		positions[i] = f.first.Position
 		positions[i].Revision = f.revision.Load()
 	}
-	now, err := readPosition(fd.ctx, fd.store, mostPatient(all).options, true)
+	var now lineage.Position
+	o := mostPatient(all).options
+	err := fd.repeat(fd.ctx, func() (err error) {
+		now, err = readPosition(fd.ctx, fd.store, o, true)
+		return err
+	})
 	isLost := func(at lineage.Position) bool { return at.ID.IsZero() || !now.Continues(at) }
 	return err == nil && !now.ID.IsZero() && !slices.ContainsFunc(positions, isLost)
 }

@@ -100,6 +100,19 @@ func (f *follower) await(ctx context.Context) error {
 	}
 }
 
+// report passes an error that does not end the session to Options.Failed.
+func (f *follower) report(err error) {
+	f.step(func() error {
+		if f.options.Failed == nil {
+			return nil
+		}
+		if err := f.options.Failed(err); err != nil {
+			return stop{err}
+		}
+		return nil
+	})
+}
+
 // post passes the result of a probe to the follower, which confirms it once the copy has reached it.
 func (f *follower) post(c check) {
 	f.step(func() error {
@@ -150,7 +163,7 @@ func (f *follower) catchUp(ctx context.Context) error {
 	if f.target == nil { // it was reached after the timer had fired
 		return nil
 	}
-	timeout := f.options.timeoutAt(f.store)
+	timeout := f.store.BackgroundTimeout(f.options.Timeout)
 	if f.waited > timeout {
 		return errBehind
 	}

@@ -27,7 +27,7 @@ func (p *position) isReplacedBy(now lineage.Position) bool {
 // restart reads all keys, and passes them to Options.Apply.
 func (p *position) restart(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
 	began := time.Now()
-	kvs, header, err := Read(ctx, store, o.Key, o.End, o.timeoutAt(store))
+	kvs, header, err := Read(ctx, store, o.Key, o.End, store.BackgroundTimeout(o.Timeout))
 	if err == nil && len(kvs) == 0 && o.End != "" && !lineageID.IsZero() {
 		// The read may have waited until an empty store replaced this one. With the former ID, it would look like a deletion.
 		err = confirmLineage(ctx, store, o, lineageID)
@@ -48,7 +48,7 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, li
 
 // confirmLineage returns ErrReplaced unless the store still has a history ID.
 func confirmLineage(ctx context.Context, store coord.Store, o Options, expected lineage.ID) error {
-	now, err := lineageOf(ctx, store, o.timeoutAt(store))
+	now, err := lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
 	if err == nil && now != expected {
 		return ErrReplaced
 	}
@@ -67,7 +67,7 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, lin
 	}
 	if p.Revision != 0 && p.lost == nil && lineageID.IsZero() {
 		// Older releases of etcd omit the deletions of a watch's first revision if that is the compacted one.
-		limited, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
+		limited, cancel := context.WithTimeout(ctx, store.BackgroundTimeout(o.Timeout))
 		defer cancel()
 		_, err := store.KV.Range(limited, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true, Revision: p.Revision})
 		return err
@@ -86,7 +86,7 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, lin
 
 // currentHeader returns the header of a linearizable read.
 func currentHeader(ctx context.Context, store coord.Store, o Options) (*pb.ResponseHeader, error) {
-	ctx, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
+	ctx, cancel := context.WithTimeout(ctx, store.BackgroundTimeout(o.Timeout))
 	defer cancel()
 	r, err := store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true})
 	return r.GetHeader(), err

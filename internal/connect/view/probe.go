@@ -7,26 +7,18 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // A probe asks the store for its position. It is the client's heartbeat if the server offers that. Otherwise, and if the
-// heartbeat is late or declined, it is a linearizable read, which may reach another member and names the cause of a failure.
+// heartbeat is missed or declined, it is a linearizable read, which may reach another member and names the cause of a failure.
 
-// heartbeatWait is how long a probe in a small fleet waits for the response to a heartbeat.
-const heartbeatWait = time.Second
-
-// overdueTime is the duration of a probe after which Options.Overdue is called in a large fleet.
+// overdueTime is the duration of a probe after which the views learn of an outage. Its read may time out much later.
 const overdueTime = 7 * time.Second
-
-var errOverdue = status.Errorf(codes.Unavailable, "no member has confirmed a request within %v", overdueTime)
 
 // A check is the result of a probe for one follower.
 type check struct {
@@ -40,21 +32,19 @@ type check struct {
 func (fd *feed) probeLoop() error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	carries := false
 	for n, last := 1, time.Now(); ; {
 		interval := time.Hour
 		for _, f := range fd.followers() {
 			interval = min(interval, f.options.ProbeInterval)
 		}
-		interval = max(interval, fd.store.Budget.Clients().Heartbeat())
+		interval = max(interval, fd.store.Budget.Interval().Duration())
 		var added <-chan struct{}
-		if fd.stream.OffersHeartbeats() || carries { // between two connections, the holdings keep their interval
-			if !carries {
-				carries = true
+		if fd.stream.OffersHeartbeats() || fd.carries.Load() { // between two connections, the holdings keep their interval
+			if !fd.carries.Swap(true) {
 				defer fd.store.Holdings.Carry()()
 			}
 			var period time.Duration
-			period, added = fd.store.Holdings.Period()
+			period, _, added = fd.store.Holdings.Shortest()
 			interval = min(interval, period)
 		}
 
@@ -89,26 +79,28 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 	for i, f := range all {
 		seen[i] = f.revision.Load()
 	}
-	if fd.store.Budget.Clients().IsLarge() {
-		defer time.AfterFunc(overdueTime, func() { reportOverdue(all) }).Stop()
+	overdue := time.AfterFunc(overdueTime, func() { fd.report(heartbeat.ErrUnconfirmed) })
+	defer overdue.Stop()
+	if !fd.carries.Load() { // only its timeout ends the probe
+		overdue.Stop()
 	}
-	began := time.Now()
-	at, confirmed := fd.heartbeat(interval, periodic)
-	sent := began
-	if !confirmed {
-		sent = time.Now()
-		reader := mostPatient(all)
-		var err error
-		at, err = readPosition(fd.ctx, fd.store, reader.options, withLineage)
-		if coord.Is(err, rpctypes.ErrPermissionDenied) {
-			reader.post(check{err: err})
-			return nil
-		}
-		if err != nil {
+	began, reader := time.Now(), mostPatient(all)
+	at, confirmed, err := fd.ask(interval, periodic, func(ctx context.Context) (at lineage.Position, err error) {
+		err = fd.repeat(ctx, func() (err error) {
+			at, err = readPosition(ctx, fd.store, reader.options, withLineage)
+			overdue.Stop()
+			withLineage = true // the store may be replaced during an outage
 			return err
-		}
+		})
+		return at, err
+	})
+	if coord.Is(err, rpctypes.ErrPermissionDenied) {
+		reader.post(check{err: err})
+		return nil
 	}
-	fd.store.Budget.Responded(time.Since(sent))
+	if err != nil {
+		return err
+	}
 	isBehind := false
 	for i, f := range all {
 		isBehind = isBehind || f.revision.Load() < at.Revision
@@ -120,73 +112,63 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 	return nil
 }
 
-func reportOverdue(all []*follower) {
-	for _, f := range all {
-		if f.options.Overdue == nil {
-			continue
-		}
-		f.step(func() error {
-			if err := f.options.Overdue(errOverdue); err != nil {
-				return stop{err}
-			}
-			return nil
-		})
-	}
-}
-
-// heartbeat sends a heartbeat, and returns the position in its response.
-func (fd *feed) heartbeat(interval time.Duration, periodic bool) (at lineage.Position, confirmed bool) {
+// ask returns the position in the response to a heartbeat, or else the result of read. A missed heartbeat may only be slow, so
+// it continues beside the read, and the first result counts.
+func (fd *feed) ask(
+	interval time.Duration, periodic bool, read func(context.Context) (lineage.Position, error),
+) (at lineage.Position, confirmed bool, err error) {
 	if !fd.stream.OffersHeartbeats() {
-		return at, false
+		at, err = read(fd.ctx)
+		return at, false, err
 	}
 	request, finish := fd.store.Holdings.Begin(interval)
 	request.Periodic = periodic
-	r := fd.awaitHeartbeat(fd.stream.Heartbeat(request))
+	response := fd.stream.Heartbeat(request)
+
+	ctx, cancel := context.WithCancel(fd.ctx)
+	defer cancel()
+	_, ttl, _ := fd.store.Holdings.Shortest()
+	hasRead := make(chan struct{})
+	fallBack := func() {
+		defer close(hasRead)
+		at, err = read(ctx)
+	}
+	missed := time.AfterFunc(fd.store.Budget.Interval().Fallback(ttl), fallBack)
+	var r *heartbeatpb.Response
+	select {
+	case r = <-response:
+	case <-hasRead:
+	case <-ctx.Done():
+	}
+	isReading := !missed.Stop()
+
 	if !r.Confirms() {
-		return at, false
+		if !isReading {
+			fallBack()
+		}
+		<-hasRead
+		return at, false, err
 	}
 	finish(r)
-	at.Cluster, at.Revision = r.Cluster, r.Revision
+	if isReading {
+		cancel()
+		<-hasRead
+	} else {
+		fd.store.Budget.Refill()
+	}
+	at = lineage.Position{Cluster: r.Cluster, Revision: r.Revision}
 	copy(at.ID[:], r.Lineage)
-	return at, true
+	return at, true, nil
 }
 
-// awaitHeartbeat returns the response to a heartbeat, or nil once a read is worth trying instead.
-func (fd *feed) awaitHeartbeat(response <-chan *heartbeatpb.Response) *heartbeatpb.Response {
-	budget := fd.store.Budget
-	allowance := budget.Allowance()
-	select {
-	case r := <-response:
-		return r
-	case <-time.After(heartbeatWait + budget.Clients().Slack() + allowance):
-	case <-fd.ctx.Done():
+// readPosition returns the position of the store according to a linearizable read.
+func readPosition(ctx context.Context, store coord.Store, o Options, withLineage bool) (lineage.Position, error) {
+	header, err := currentHeader(ctx, store, o)
+	var lineageID lineage.ID
+	if err == nil && withLineage {
+		lineageID, err = lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
 	}
-	if resumed := budget.Suspension(); resumed != nil {
-		select {
-		case r := <-response:
-			return r
-		case <-resumed:
-		case <-time.After(heartbeat.DelayMax - allowance): // the failure of that read reports the outage (V2)
-		case <-fd.ctx.Done():
-		}
-	}
-	return nil
-}
-
-// readPosition returns the position of the store according to a linearizable read. After an error, all views reload.
-func readPosition(ctx context.Context, store coord.Store, o Options, withLineage bool) (at lineage.Position, err error) {
-	limited, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
-	defer cancel()
-	err = failover.Persist(limited, store.Budget, func() error {
-		header, err := currentHeader(limited, store, o)
-		var lineageID lineage.ID
-		if err == nil && withLineage {
-			lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))
-		}
-		at = lineage.PositionOf(header, lineageID)
-		return err
-	})
-	return at, err
+	return lineage.PositionOf(header, lineageID), err
 }
 
 // mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.

@@ -17,8 +17,8 @@
 //
 //	V1: after each Update, the copy equals the range at one revision.
 //	V2: a copy that stops following the store is reported within Options.ProbeInterval plus the longest
-//	    Options.Timeout of the store's views, and one more second if its heartbeat has no response. A large fleet
-//	    adds up to 45 s, and 30 s more at a slow member or in an outage; see packages pace and heartbeat.
+//	    Options.Timeout of the store's views, and the timeout of a heartbeat. The member's interval applies
+//	    if it is longer than ProbeInterval, and extends the timeouts; see package pace.
 package view
 
 import (
@@ -61,7 +61,7 @@ type Update struct {
 	Revision int64
 
 	// Reset says that Events are the puts of all keys, which replace the copy. The first Update is one, and so is
-	// the first after a failure. Its Revision may be lower than earlier ones.
+	// the first after a watch that could not be resumed. Its Revision may be lower than earlier ones.
 	Reset bool
 
 	// Events are whole revisions, in order. An Update without any confirms that the copy is current.
@@ -111,14 +111,6 @@ type Options struct {
 	// Failed is called after each failed attempt to follow the store: the copy may be stale until the next Update.
 	// An error ends Follow. By default, Follow ends if the user lacks the permission, and retries otherwise.
 	Failed func(error) error
-
-	// Overdue, if not nil, is like Failed for a check that is still pending after overdueTime. In a large fleet, that check
-	// fails only much later, and users should learn of an outage before then.
-	Overdue func(error) error
-}
-
-func (o Options) timeoutAt(store coord.Store) time.Duration {
-	return store.Budget.Clients().Timeout(o.Timeout)
 }
 
 // Prefix returns Key and End for all keys with a prefix.
@@ -220,28 +212,13 @@ func read(
 
 // session makes the copy valid, and follows the changes until something fails. It advances at.
 func session(ctx context.Context, store coord.Store, o Options, at *position) error {
-	// Read the history ID before the keys, so that a probe notices a restore between the two.
-	var lineageID lineage.ID
-	err := store.Budget.Admit(ctx, func() (err error) {
-		lineageID, err = lineageOf(ctx, store, o.timeoutAt(store))
-		return err
-	})
-	if err != nil {
+	if err := load(ctx, store, o, at); err != nil {
 		return err
 	}
-	begin := at.restart
-	if o.Load != nil {
-		begin = at.resume
-	}
-	if err := begin(ctx, store, o, lineageID); err != nil {
-		return err
-	}
-	at.ID = cmp.Or(at.ID, lineageID)
-
 	f := newFollower(store, o, *at)
 	f.join(ctx)
 	defer f.leave()
-	err = f.run(ctx)
+	err := f.run(ctx)
 	at.Revision = f.revision.Load()
 	if errors.Is(err, ErrReplaced) {
 		at.lost = ErrReplaced
@@ -249,9 +226,34 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	return err
 }
 
+// load makes the copy valid.
+func load(ctx context.Context, store coord.Store, o Options, at *position) error {
+	if o.End == "" || o.Load != nil { // one key costs no more than a turn, and Load serves a single command
+		store = store.WithoutTurns()
+	}
+	turn, err := store.Turn(ctx, o.Timeout)
+	defer turn.End()
+	if err == nil && turn.Lineage.IsZero() {
+		// Read the history ID before the keys, so that a probe notices a restore between the two.
+		turn.Lineage, err = lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
+	}
+	if err != nil {
+		return err
+	}
+	begin := at.restart
+	if o.Load != nil {
+		begin = at.resume
+	}
+	if err := begin(ctx, store, o, turn.Lineage); err != nil {
+		return err
+	}
+	at.ID = cmp.Or(at.ID, turn.Lineage)
+	return nil
+}
+
 func watch(ctx context.Context, store coord.Store, resumes func(error) bool) *resume.Stream {
 	open := func(ctx context.Context) (pb.Watch_WatchClient, error) { return store.Watch.Watch(ctx) }
-	return resume.Watch(resume.RequireLeader(ctx), resume.Options{Open: open, Resumes: resumes, Budget: store.Budget})
+	return resume.Watch(resume.RequireLeader(ctx), resume.Options{Open: open, Resumes: resumes})
 }
 
 func createRequest(key, end string, from int64) *pb.WatchCreateRequest {

@@ -2,6 +2,8 @@
 package heartbeatpb
 
 import (
+	"time"
+
 	"google.golang.org/protobuf/proto"
 )
 
@@ -12,6 +14,9 @@ const (
 
 	// RequestBytesMax limits the size of a Request. It allows for about a thousand instances of services.
 	RequestBytesMax = 256 << 10
+
+	// QueuedInterval is the time between two responses to a client that waits for a turn.
+	QueuedInterval = 10 * time.Second
 )
 
 // Append adds the extension to an encoded WatchRequest or WatchResponse.

@@ -85,7 +85,8 @@ func (x *Extension) GetResponse() *Response {
 // Offer says that the stream accepts heartbeats, and that its progress notifications follow their events.
 type Offer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Clients       int64                  `protobuf:"varint,1,opt,name=clients,proto3" json:"clients,omitempty"` // the number of the server's clients
+	Clients       int64                  `protobuf:"varint,1,opt,name=clients,proto3" json:"clients,omitempty"`                         // for version 0.8.0; see pace.Pacer.Fleet
+	IntervalMs    int64                  `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"` // see pace.Interval
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -123,6 +124,13 @@ func (*Offer) Descriptor() ([]byte, []int) {
 func (x *Offer) GetClients() int64 {
 	if x != nil {
 		return x.Clients
+	}
+	return 0
+}
+
+func (x *Offer) GetIntervalMs() int64 {
+	if x != nil {
+		return x.IntervalMs
 	}
 	return 0
 }
@@ -294,9 +302,10 @@ type Response struct {
 	Cluster        uint64 `protobuf:"varint,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Lineage        []byte `protobuf:"bytes,4,opt,name=lineage,proto3" json:"lineage,omitempty"` // the history ID; 16 zeros if there is none
 	Revision       int64  `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
-	Authentication bool   `protobuf:"varint,6,opt,name=authentication,proto3" json:"authentication,omitempty"` // it is enabled
-	Position       string `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`              // for the IDs of writes, as in the trailer of a health check
-	Clients        int64  `protobuf:"varint,8,opt,name=clients,proto3" json:"clients,omitempty"`               // as in Offer
+	Authentication bool   `protobuf:"varint,6,opt,name=authentication,proto3" json:"authentication,omitempty"`           // it is enabled
+	Position       string `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`                        // for the IDs of writes, as in the trailer of a health check
+	Clients        int64  `protobuf:"varint,8,opt,name=clients,proto3" json:"clients,omitempty"`                         // as in Offer
+	IntervalMs     int64  `protobuf:"varint,9,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"` // as in Offer
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -387,6 +396,102 @@ func (x *Response) GetClients() int64 {
 	return 0
 }
 
+func (x *Response) GetIntervalMs() int64 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
+
+type TurnRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnRequest) Reset() {
+	*x = TurnRequest{}
+	mi := &file_heartbeat_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnRequest) ProtoMessage() {}
+
+func (x *TurnRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_heartbeat_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnRequest.ProtoReflect.Descriptor instead.
+func (*TurnRequest) Descriptor() ([]byte, []int) {
+	return file_heartbeat_proto_rawDescGZIP(), []int{6}
+}
+
+// TurnResponse is sent at once, then at an interval while the client waits, and when the turn begins.
+type TurnResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Granted       bool                   `protobuf:"varint,1,opt,name=granted,proto3" json:"granted,omitempty"`
+	Lineage       []byte                 `protobuf:"bytes,2,opt,name=lineage,proto3" json:"lineage,omitempty"` // as in Response; only set if the turn is granted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnResponse) Reset() {
+	*x = TurnResponse{}
+	mi := &file_heartbeat_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnResponse) ProtoMessage() {}
+
+func (x *TurnResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_heartbeat_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnResponse.ProtoReflect.Descriptor instead.
+func (*TurnResponse) Descriptor() ([]byte, []int) {
+	return file_heartbeat_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *TurnResponse) GetGranted() bool {
+	if x != nil {
+		return x.Granted
+	}
+	return false
+}
+
+func (x *TurnResponse) GetLineage() []byte {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
+}
+
 var File_heartbeat_proto protoreflect.FileDescriptor
 
 const file_heartbeat_proto_rawDesc = "" +
@@ -395,9 +500,11 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\tExtension\x12.\n" +
 	"\x05offer\x18\xe8\a \x01(\v2\x17.kvorum.heartbeat.OfferR\x05offer\x124\n" +
 	"\arequest\x18\xe9\a \x01(\v2\x19.kvorum.heartbeat.RequestR\arequest\x127\n" +
-	"\bresponse\x18\xea\a \x01(\v2\x1a.kvorum.heartbeat.ResponseR\bresponse\"!\n" +
+	"\bresponse\x18\xea\a \x01(\v2\x1a.kvorum.heartbeat.ResponseR\bresponse\"B\n" +
 	"\x05Offer\x12\x18\n" +
-	"\aclients\x18\x01 \x01(\x03R\aclients\"\\\n" +
+	"\aclients\x18\x01 \x01(\x03R\aclients\x12\x1f\n" +
+	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
+	"intervalMs\"\\\n" +
 	"\aRequest\x125\n" +
 	"\bholdings\x18\x01 \x03(\v2\x19.kvorum.heartbeat.HoldingR\bholdings\x12\x1a\n" +
 	"\bperiodic\x18\x02 \x01(\bR\bperiodic\"L\n" +
@@ -406,7 +513,7 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\x04keys\x18\x02 \x03(\v2\x15.kvorum.heartbeat.KeyR\x04keys\":\n" +
 	"\x03Key\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12!\n" +
-	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\"\xec\x01\n" +
+	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\"\x8d\x02\n" +
 	"\bResponse\x12\x1a\n" +
 	"\bdeclined\x18\x01 \x01(\bR\bdeclined\x12\x16\n" +
 	"\x06intact\x18\x02 \x03(\bR\x06intact\x12\x18\n" +
@@ -415,7 +522,15 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\brevision\x18\x05 \x01(\x03R\brevision\x12&\n" +
 	"\x0eauthentication\x18\x06 \x01(\bR\x0eauthentication\x12\x1a\n" +
 	"\bposition\x18\a \x01(\tR\bposition\x12\x18\n" +
-	"\aclients\x18\b \x01(\x03R\aclientsB6Z4github.com/kvorum/kvorum/internal/format/heartbeatpbb\x06proto3"
+	"\aclients\x18\b \x01(\x03R\aclients\x12\x1f\n" +
+	"\vinterval_ms\x18\t \x01(\x03R\n" +
+	"intervalMs\"\r\n" +
+	"\vTurnRequest\"B\n" +
+	"\fTurnResponse\x12\x18\n" +
+	"\agranted\x18\x01 \x01(\bR\agranted\x12\x18\n" +
+	"\alineage\x18\x02 \x01(\fR\alineage2P\n" +
+	"\x05Turns\x12G\n" +
+	"\x04Take\x12\x1d.kvorum.heartbeat.TurnRequest\x1a\x1e.kvorum.heartbeat.TurnResponse0\x01B6Z4github.com/kvorum/kvorum/internal/format/heartbeatpbb\x06proto3"
 
 var (
 	file_heartbeat_proto_rawDescOnce sync.Once
@@ -429,14 +544,16 @@ func file_heartbeat_proto_rawDescGZIP() []byte {
 	return file_heartbeat_proto_rawDescData
 }
 
-var file_heartbeat_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_heartbeat_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_heartbeat_proto_goTypes = []any{
-	(*Extension)(nil), // 0: kvorum.heartbeat.Extension
-	(*Offer)(nil),     // 1: kvorum.heartbeat.Offer
-	(*Request)(nil),   // 2: kvorum.heartbeat.Request
-	(*Holding)(nil),   // 3: kvorum.heartbeat.Holding
-	(*Key)(nil),       // 4: kvorum.heartbeat.Key
-	(*Response)(nil),  // 5: kvorum.heartbeat.Response
+	(*Extension)(nil),    // 0: kvorum.heartbeat.Extension
+	(*Offer)(nil),        // 1: kvorum.heartbeat.Offer
+	(*Request)(nil),      // 2: kvorum.heartbeat.Request
+	(*Holding)(nil),      // 3: kvorum.heartbeat.Holding
+	(*Key)(nil),          // 4: kvorum.heartbeat.Key
+	(*Response)(nil),     // 5: kvorum.heartbeat.Response
+	(*TurnRequest)(nil),  // 6: kvorum.heartbeat.TurnRequest
+	(*TurnResponse)(nil), // 7: kvorum.heartbeat.TurnResponse
 }
 var file_heartbeat_proto_depIdxs = []int32{
 	1, // 0: kvorum.heartbeat.Extension.offer:type_name -> kvorum.heartbeat.Offer
@@ -444,8 +561,10 @@ var file_heartbeat_proto_depIdxs = []int32{
 	5, // 2: kvorum.heartbeat.Extension.response:type_name -> kvorum.heartbeat.Response
 	3, // 3: kvorum.heartbeat.Request.holdings:type_name -> kvorum.heartbeat.Holding
 	4, // 4: kvorum.heartbeat.Holding.keys:type_name -> kvorum.heartbeat.Key
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
+	6, // 5: kvorum.heartbeat.Turns.Take:input_type -> kvorum.heartbeat.TurnRequest
+	7, // 6: kvorum.heartbeat.Turns.Take:output_type -> kvorum.heartbeat.TurnResponse
+	6, // [6:7] is the sub-list for method output_type
+	5, // [5:6] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
 	5, // [5:5] is the sub-list for extension extendee
 	0, // [0:5] is the sub-list for field type_name
@@ -462,9 +581,9 @@ func file_heartbeat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_heartbeat_proto_rawDesc), len(file_heartbeat_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
-			NumServices:   0,
+			NumServices:   1,
 		},
 		GoTypes:           file_heartbeat_proto_goTypes,
 		DependencyIndexes: file_heartbeat_proto_depIdxs,

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,8 +13,8 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
-// uncheckedMax is how often in a row Keep renews the leases of a holding without having its keys checked.
-const uncheckedMax = 6
+// uncheckedMax is the number of periods for which Keep renews the leases of a holding without having its keys checked.
+const uncheckedMax = 12
 
 // A Keeper leaves the leases and keys of one owner to the client's heartbeats. It is not safe for concurrent use.
 //
@@ -21,6 +22,9 @@ const uncheckedMax = 6
 // would otherwise expire meanwhile.
 type Keeper struct {
 	Store coord.Store
+
+	// Failed, if not nil, is called by Keep whenever a renewal is overdue or is going to be repeated.
+	Failed func(error)
 
 	remove    func()                    // nil without a holding
 	leases    []int64                   // of that holding
@@ -60,47 +64,53 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 		}
 	})
 
-	var renewing sync.WaitGroup
-	defer renewing.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var renewal chan bool // delivers the result of renewAll; nil unless that is running
-	var cancelRenewal context.CancelFunc
+	k.await(ctx, h, results, wake, suffices)
+}
 
-	timer := time.NewTimer(h.Period)
-	defer timer.Stop()
-	for renewed, unchecked := h.Renewed, 0; ; {
-		left := time.Until(renewed.Add(h.Period + lateness(k.Store, h.Period)))
-		switch {
-		case renewal != nil:
-			timer.Stop()
-		case left > 0:
-			timer.Reset(left)
-		case !k.Store.Budget.Clients().IsLarge() || unchecked == uncheckedMax:
-			return
-		default:
-			// In a large fleet, a late heartbeat usually means overload. If each client then read its keys, the overload
-			// would sustain itself.
-			result := make(chan bool, 1)
-			ctx, cancel := context.WithCancel(ctx)
-			renewing.Go(func() {
-				defer cancel()
-				result <- renewAll(ctx, k.Store, h)
-			})
-			renewal, cancelRenewal, renewed = result, cancel, time.Now()
-			unchecked++
-			continue
-		}
+// await is the loop of Keep. After a missed heartbeat, it only renews the leases. The member may be overloaded, and if each
+// client then read its keys, the overload would sustain itself.
+func (k *Keeper) await(
+	ctx context.Context, h heartbeat.Holding, results <-chan heartbeat.Result, wake <-chan struct{}, suffices func(heartbeat.Result) bool,
+) {
+	var renewal <-chan error // nil unless one is pending
+	stopRenewal := func() {}
+	defer func() { stopRenewal() }()
+	var sent time.Time // of that renewal
+	failures := 0
+	missed := time.NewTimer(k.untilMissed(h, h.Renewed))
+	defer missed.Stop()
+	for checked := time.Now(); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-wake:
 			return
-		case <-timer.C:
-		case ok := <-renewal:
-			renewal, renewed = nil, time.Now() // it may have waited for the end of an outage
-			if !ok {
+		case <-missed.C:
+			if renewal != nil {
+				k.report(heartbeat.ErrUnconfirmed)
+				continue
+			}
+			if !k.Store.Holdings.AreCarried() { // no heartbeat is going to check the keys
 				return
+			}
+			if time.Since(checked) > uncheckedMax*h.Period {
+				return
+			}
+			sent = time.Now()
+			renewal, stopRenewal = startRenewal(ctx, k.Store, h)
+			missed.Reset(h.Period * 3 / 2)
+		case err := <-renewal:
+			renewal = nil
+			switch {
+			case err == nil:
+				missed.Reset(k.untilMissed(h, sent))
+				failures = 0
+			case ctx.Err() != nil, !failover.Transient(err):
+				return
+			default:
+				k.report(err)
+				failures++
+				missed.Reset(k.retryDelay(h, failures))
 			}
 		case r := <-results:
 			if !r.Intact {
@@ -110,38 +120,57 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 			if !suffices(r) {
 				return
 			}
-			unchecked = 0
-			if r.Sent.After(renewed) {
-				renewed = r.Sent
-				if renewal != nil { // an outage may have kept it from being sent
-					cancelRenewal()
-					renewal = nil
-				}
-			}
+			stopRenewal()
+			renewal, failures, checked = nil, 0, time.Now()
+			missed.Reset(k.untilMissed(h, r.Sent))
 		}
 	}
 }
 
-// lateness returns how long to wait for the result of a heartbeat that is due. At least a period remains until the TTL ends,
-// unless the member is slow: a separate renewal would then only queue behind the heartbeat.
-func lateness(s coord.Store, period time.Duration) time.Duration {
-	slack := s.Budget.Clients().Slack()
-	if !s.Holdings.AreCarried() {
-		return min(slack, period/2)
+func (k *Keeper) report(err error) {
+	if k.Failed != nil && !errors.Is(err, failover.ErrAbandoned) { // otherwise another member works
+		k.Failed(err)
 	}
-	return min(slack+period/8, period) + s.Budget.Allowance()
 }
 
-// renewAll reports whether all leases of a holding were renewed. It waits long, because a pending renewal
-// costs nothing, and is the first request that a recovering member serves.
-func renewAll(ctx context.Context, s coord.Store, h heartbeat.Holding) bool {
-	ctx, cancel := context.WithTimeout(ctx, s.Budget.Clients().Timeout(h.Period))
-	defer cancel()
-	leases := h.Leases()
-	var ttls TTLs
-	err := failover.Persist(ctx, s.Budget, func() (err error) {
-		ttls, err = Renew(failover.Background(ctx), s, leases...)
-		return err
+// untilMissed returns how long to wait for the heartbeat that follows a renewal.
+func (k *Keeper) untilMissed(h heartbeat.Holding, renewed time.Time) time.Duration {
+	due := max(time.Until(renewed.Add(h.Period)), 0)
+	if !k.Store.Holdings.AreCarried() {
+		return due
+	}
+	return due + k.Store.Budget.Interval().Fallback(3*h.Period)
+}
+
+// retryDelay returns the pause after some renewals in a row have failed.
+func (k *Keeper) retryDelay(h heartbeat.Holding, failures int) time.Duration {
+	if failures == 1 { // only one member may have failed, and the TTL is about to end
+		return 0
+	}
+	// If the lease still exists, the cluster has an outage. It then gets a whole TTL after that.
+	return h.Period/16 + k.Store.Budget.Spend(h.Period*3/2)
+}
+
+var errExpired = errors.New("a lease has expired")
+
+// startRenewal renews the leases of a holding by a separate call. stop cancels that, and waits for it.
+func startRenewal(ctx context.Context, s coord.Store, h heartbeat.Holding) (_ <-chan error, stop func()) {
+	result := make(chan error, 1)
+	ctx, cancel := context.WithCancel(failover.Background(ctx))
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer cancel()
+		ctx, cancel := context.WithTimeout(ctx, s.BackgroundTimeout(max(h.Period*3/4, time.Second)))
+		defer cancel()
+		leases := h.Leases()
+		ttls, err := Renew(ctx, s, leases...)
+		if err == nil && slices.ContainsFunc(leases, ttls.Expired) {
+			err = errExpired
+		}
+		result <- err
 	})
-	return err == nil && !slices.ContainsFunc(leases, ttls.Expired)
+	return result, func() {
+		cancel()
+		running.Wait()
+	}
 }

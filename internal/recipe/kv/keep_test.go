@@ -26,7 +26,7 @@ func (hungLeases) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.
 func withKeeper(t *testing.T, test func(t *testing.T, k *Keeper, keep func(wake <-chan struct{}))) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &Keeper{Store: coord.Store{Lease: hungLeases{}, Holdings: new(heartbeat.Holdings), Budget: new(heartbeat.Budget)}}
-		k.Store.Budget.Observe(5000)
+		k.Store.Budget.Observe(&heartbeatpb.Offer{IntervalMs: 3000})
 		defer k.Store.Holdings.Carry()()
 		test(t, k, func(wake <-chan struct{}) {
 			h := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{7}}}, Period: time.Second, Renewed: time.Now()}
@@ -82,6 +82,20 @@ func TestKeeper_CountsTheRenewalsDuringItsOwnersWrite(t *testing.T) {
 		k.Keep(t.Context(), h, nil, nil)
 		if took := time.Since(began); took != h.Period {
 			t.Errorf("the next renewal is due after %v", took)
+		}
+	})
+}
+
+func TestKeeper_ReportsFailedRenewalsUntilItsOwnerHasToCheckTheKeys(t *testing.T) {
+	withKeeper(t, func(t *testing.T, k *Keeper, keep func(<-chan struct{})) {
+		k.Store.Budget.Observe(nil)
+		began := time.Now()
+		var failures []time.Duration
+		k.Failed = func(error) { failures = append(failures, time.Since(began)) }
+		keep(nil)
+		// The renewal begins after half of the TTL, and gets a second.
+		if took := time.Since(began); len(failures) < 3 || failures[0] != 2500*time.Millisecond || took > (uncheckedMax+3)*time.Second {
+			t.Errorf("renewals have failed after %v, and Keep has returned after %v", failures, took)
 		}
 	})
 }

@@ -37,7 +37,7 @@ func Hold(ctx context.Context, s coord.Store, r Request) (*Held, error) {
 	}
 	h := &Held{Grant: g, store: s}
 	h.Tenure = tenure.Keep(g.TTL, g.Renewed, h.renew, h.watch)
-	lease := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{g.Lease}}}, Period: h.Period(), Renewed: g.Renewed}
+	lease := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{g.Lease}}}, Period: h.Period(), TTL: g.TTL, Renewed: g.Renewed}
 	h.drop = s.Holdings.Add(lease, func(r heartbeat.Result) {
 		if r.Intact { // otherwise the tenure's next renewal finds the cause
 			h.Confirm(r.Sent)

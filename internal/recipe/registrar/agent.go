@@ -253,7 +253,22 @@ func (a *Agent) beat(ctx context.Context) {
 	var registered bool
 	var logged string
 	var causes outage.Causes
-	keeper := kv.Keeper{Store: a.conn.Store}
+	logChange := func(line string, err error) {
+		if err == nil {
+			causes.End()
+		} else if causes.Add(err) {
+			logged = ""
+		}
+		if line != logged {
+			logged = line
+			if err != nil && !permanent(err) {
+				line += ": " + status.Convert(err).Message()
+			}
+			a.Logf("%s", line)
+		}
+	}
+	const unavailable = "the cluster is unavailable; retrying"
+	keeper := kv.Keeper{Store: a.conn.Store, Failed: func(err error) { logChange(unavailable, err) }}
 	defer keeper.Drop()
 	for ctx.Err() == nil {
 		select {
@@ -265,9 +280,9 @@ func (a *Agent) beat(ctx context.Context) {
 			keeper.Drop()
 		}
 		interval, sent, budget := r.TTL/3, time.Now(), a.conn.Store.Budget
-		// Two hung members must leave time to try a third before the lease ends. A large fleet waits longer, and relies on
-		// the pool to leave a hung member.
-		store := a.conn.Store.WithCallTimeout(budget.Clients().Timeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
+		// Two hung members must leave time to try a third before the lease ends. A longer timeout relies on the pool
+		// to leave a hung member.
+		store := a.conn.Store.WithCallTimeout(a.conn.Store.BackgroundTimeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
 		result, err := services.Heartbeat(failover.Background(ctx), store, &r)
 		if ctx.Err() != nil {
 			return
@@ -281,7 +296,7 @@ func (a *Agent) beat(ctx context.Context) {
 			registered, line = true, "not registered until the ID is free: "+err.Error()
 			a.setStatus("")
 		case !permanent(err):
-			interval, line = retryInterval+budget.Spend(interval), "the cluster is unavailable; retrying"
+			interval, line = retryInterval+budget.Spend(interval), unavailable
 		case registered, a.retriesRejection():
 			line = "the heartbeat was rejected; retrying: " + err.Error()
 		default:
@@ -294,21 +309,13 @@ func (a *Agent) beat(ctx context.Context) {
 			a.Logf("replaced the registration of another process with this ID (%s); "+
 				"if that process still runs, give each its own --id", result.Replaced)
 		}
-		if err == nil {
-			causes.End()
-		} else if causes.Add(err) {
-			logged = ""
-		}
-		if line != logged {
-			logged = line
-			if err != nil && !permanent(err) {
-				line += ": " + status.Convert(err).Message()
-			}
-			a.Logf("%s", line)
-		}
+		logChange(line, err)
 		if err == nil {
 			held := heartbeat.Holding{Parts: []*heartbeatpb.Holding{result.Standing.Holding}, Period: interval, Renewed: sent}
-			keeper.Keep(ctx, held, a.wake, func(heartbeat.Result) bool { return a.note() == r.Note })
+			keeper.Keep(ctx, held, a.wake, func(heartbeat.Result) bool {
+				logChange(line, nil)
+				return a.note() == r.Note
+			})
 			continue
 		}
 		if permanent(err) {
@@ -351,24 +358,12 @@ func describe(r services.Registration, status services.Status) string {
 // follow causes a heartbeat when another process changes a key of the instance, and after each outage.
 func (a *Agent) follow(ctx context.Context, r services.Registration, key string) {
 	byOther := func(e *mvccpb.Event) bool { return !r.Claim.Granted(e.Kv.Lease) }
-	isOverdue := false
-	// Heartbeats read the key too, and report the errors. In a large fleet they wait instead.
+	// Heartbeats read the key too, and report the errors.
 	_ = view.Follow(ctx, a.conn.Store, view.Options{
 		Key: key, ProbeInterval: r.TTL,
-		Overdue: func(err error) error {
-			if !isOverdue && key == services.MarkKey(r.Service, r.ID) { // only one of its views logs
-				isOverdue = true
-				a.Logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
-			}
-			return nil
-		},
 		Apply: func(u view.Update) error {
-			if isOverdue {
-				isOverdue = false
-				a.Logf("the cluster is available again")
-			}
-			if u.Reset && a.conn.Store.Budget.Clients().IsLarge() {
-				return nil // the client's next heartbeat finds any change, and the cluster is busy with reloads
+			if u.Reset && a.conn.Store.Holdings.AreCarried() {
+				return nil // the client's next heartbeat finds any change
 			}
 			if u.Reset || slices.ContainsFunc(u.Events, byOther) {
 				wake.Up(a.wake)

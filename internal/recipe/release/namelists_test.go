@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
@@ -46,17 +45,28 @@ func TestRollout_NamesTheMachinesOfALargeStageInLists(t *testing.T) {
 	})
 }
 
-func TestRollout_SpacesItsRoundsInALargeFleet(t *testing.T) {
+func TestRollout_SpacesItsRoundsByTheMachinesOfItsFolder(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.publish("a=1")
 		canary, other := f.follow("m1"), f.follow("m2")
-		f.Store.Budget = new(heartbeat.Budget) // only for the publisher
-		f.Store.Budget.Observe(5000)
+		for i := range 500 {
+			report := machines.Report{Machine: fmt.Sprint("reader", i), Target: "t", Prefixes: []string{f.Prefix}}
+			must(t, new(machines.Sender).Send(t.Context(), f.Store, report))
+		}
+		first := time.Now()
+		var observer sync.WaitGroup
+		observer.Go(func() {
+			for i := 0; i < 500 && other.history() == "a=1"; i++ {
+				if time.Sleep(10 * time.Millisecond); canary.history() == "a=1" {
+					first = time.Now()
+				}
+			}
+			if gap := time.Since(first); gap < 400*time.Millisecond || gap > 1500*time.Millisecond {
+				t.Errorf("the second stage has followed after %v", gap)
+			}
+		})
 		end := f.start("a=2", "1:0s,2:0s")
-		time.Sleep(8 * time.Second)
-		equal(t, canary.history()+" "+other.history(), "a=1,a=2 a=1")
-		time.Sleep(3 * time.Second)
-		equal(t, other.history(), "a=1,a=2")
+		observer.Wait()
 		must(t, end())
 	})
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -109,7 +108,8 @@ type Participant struct {
 	machine string
 	created time.Time
 
-	waitsForTurn atomic.Bool // deferListings has not yet let the machine read its name list
+	waitsForTurn atomic.Bool  // deferListings has not yet let the machine read its name list
+	turn         atomic.Value // a func() that ends the turn for that read; see endTurn
 
 	// Owned by the caller of Select and Record.
 	hasSelected bool
@@ -190,21 +190,25 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	}
 }
 
-// candidateCost covers the reads of a name list, of a page of the manifest and of a value, and then the report.
-const candidateCost = 3*heartbeat.ReadCost + heartbeat.WriteCost
-
-// deferListings calls changed some time after each value on due, until ctx ends. If all machines of a large stage read their
-// name lists and the candidate at once, they would delay the heartbeats.
+// deferListings takes a turn after each value on due, and calls changed, until ctx ends. If all machines of a large stage
+// read their name lists and the candidate at once, they would delay the heartbeats.
 func (p *Participant) deferListings(ctx context.Context, due <-chan struct{}, changed func()) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-due:
-			p.folder.Store.Budget.Defer(ctx, candidateCost)
+			p.endTurn(p.folder.Store.AwaitTurn(ctx))
 			p.waitsForTurn.Store(false)
 			changed()
 		}
+	}
+}
+
+// endTurn ends the current turn, if any. next ends the one that replaces it, and may be nil.
+func (p *Participant) endTurn(next func()) {
+	if end, _ := p.turn.Swap(next).(func()); end != nil {
+		end()
 	}
 }
 
@@ -244,10 +248,10 @@ func (p *Participant) get() (s state, denied bool) {
 	return p.mu.state, p.mu.denied
 }
 
-// awaitRevision waits briefly for the watch of the state to reach a revision. In a large fleet, a member follows each change
+// awaitRevision waits briefly for the watch of the state to reach a revision. A member follows each change
 // with a progress notification, so that not every machine has to read the state.
 func (p *Participant) awaitRevision(ctx context.Context, revision int64) {
-	limit := p.folder.Store.Budget.Clients().Slack() / 8
+	limit := p.folder.Store.Budget.Interval().Duration() / 6
 	if limit == 0 {
 		return
 	}
@@ -313,7 +317,8 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 	p.hasSelected = true
 	// All machines of a stage make these reads. If each took a slow response for a failed member, they would overload the others.
 	ctx, folder := failover.Background(ctx), p.folder
-	folder.Timeout = folder.Store.Budget.Clients().Timeout(folder.Timeout)
+	folder.Timeout = folder.Store.BackgroundTimeout(folder.Timeout)
+	defer p.endTurn(nil)
 
 	s, denied := p.get()
 	if s.lineageID.Differs(lineageID) {

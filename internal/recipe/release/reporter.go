@@ -28,6 +28,7 @@ type reporter struct {
 	// Owned by run.
 	senders map[string]*machines.Sender // by target
 	keeper  kv.Keeper
+	endTurn func() // ends the turn for the next call of send; nil without one
 
 	mu      sync.Mutex
 	reports []machines.Report // by target
@@ -113,12 +114,13 @@ func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Dura
 	r.keeper.Store = store
 	defer r.keeper.Drop()
 	var confirmed time.Time // of the last renewal; zero unless only the reports have changed since the last attempt
+	r.endTurn = store.AwaitTurn(ctx)
 	for ctx.Err() == nil {
 		reports := r.current()
 		if slices.ContainsFunc(reports, machines.Report.HasFailed) { // if that cannot be written, the machine must fall silent
 			r.keeper.Drop()
 		}
-		held, again := r.send(failover.Background(ctx), store, store.Budget.Clients().Timeout(timeout), reports, confirmed)
+		held, again := r.send(failover.Background(ctx), store, store.BackgroundTimeout(timeout), reports, confirmed)
 		confirmed = time.Time{}
 		if again > 0 {
 			select {
@@ -137,6 +139,10 @@ func (r *reporter) send(
 	ctx context.Context, store coord.Store, timeout time.Duration, reports []machines.Report, confirmed time.Time,
 ) (held heartbeat.Holding, again time.Duration) {
 	held = heartbeat.Holding{Period: machines.Interval, Renewed: time.Now()}
+	if r.endTurn != nil {
+		defer r.endTurn()
+		store, r.endTurn = store.WithoutTurns(), nil
+	}
 	write := (*machines.Sender).Send
 	if r.keeper.IsCarried() && !confirmed.IsZero() {
 		write, held.Renewed = (*machines.Sender).Amend, confirmed
@@ -172,7 +178,7 @@ func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.H
 	defer waiting.Wait()
 	defer cancel()
 	waiting.Go(func() {
-		r.awaitChange(ctx, store.Budget, stored)
+		r.awaitChange(ctx, store, stored)
 		cancel()
 	})
 	r.keeper.Keep(ctx, held, nil, func(result heartbeat.Result) bool {
@@ -192,7 +198,7 @@ func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.H
 }
 
 // awaitChange returns when reports that differ from the stored ones are due, or when ctx ends.
-func (r *reporter) awaitChange(ctx context.Context, budget *heartbeat.Budget, stored []machines.Report) {
+func (r *reporter) awaitChange(ctx context.Context, store coord.Store, stored []machines.Report) {
 	var deferring sync.WaitGroup
 	defer deferring.Wait()
 	ctx, due := context.WithCancel(ctx)
@@ -211,7 +217,7 @@ func (r *reporter) awaitChange(ctx context.Context, budget *heartbeat.Budget, st
 			// All machines receive a change at once. If they reported at once too, they would delay its delivery.
 			isDeferred = true
 			deferring.Go(func() {
-				budget.Defer(ctx, heartbeat.WriteCost)
+				r.endTurn = store.AwaitTurn(ctx)
 				due()
 			})
 		}

@@ -126,7 +126,6 @@ func (s *source) follow(ctx context.Context, store coord.Store, timeout time.Dur
 		v.failed, s.outage = true, true
 		return s.options.Failed(err)
 	}
-	o.Overdue = o.Failed
 	return view.Follow(ctx, store, o)
 }
 
@@ -156,7 +155,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wakeIfPending()
-	startup := v.revision == 0 && !v.failed
+	startup, recovered := v.revision == 0 && !v.failed, v.failed
 	v.revision, v.failed = u.Revision, false
 	if s.outage && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = false
@@ -195,7 +194,10 @@ func (s *source) apply(v *prefixView, u view.Update) {
 				continue
 			}
 			if u.Reset {
-				in.changed, r.reset, r.replaced = u.Revision, true, r.replaced || u.Replaced
+				in.changed, r.replaced = u.Revision, r.replaced || u.Replaced
+			}
+			if u.Reset || recovered {
+				r.reset = true
 				if r.since.IsZero() {
 					r.touch(0)
 				} else if time.Since(v.current) > outageMin {

@@ -25,8 +25,8 @@ const (
 	// judgeTimePerTarget extends that interval in a large fleet, so that evaluations take a constant share of a processor.
 	judgeTimePerTarget = 100 * time.Microsecond
 
-	// deliveryMax limits the time that a confirmed round waits for its delivery to the rest of a large fleet.
-	deliveryMax = 10 * time.Second
+	// A confirmed round waits for its delivery to the folder's other machines: this long for each, and at most deliveryMax.
+	deliveryPerTarget, deliveryMax = time.Millisecond, 10 * time.Second
 )
 
 // A stager takes a candidate through its stages.
@@ -119,7 +119,7 @@ func (s *stager) watchEdits(ctx context.Context) error {
 		}
 		return nil
 	}
-	return view.Follow(ctx, s.folder.Store, o)
+	return view.Follow(ctx, s.folder.Store.WithoutTurns(), o)
 }
 
 func (s *stager) runStage(ctx context.Context, stage Stage) error {
@@ -216,10 +216,10 @@ func (s *stager) confirm(ctx context.Context) error {
 // take turns, for as long as the members need. So there, the limit counts from the latest confirmation.
 //
 // Each round is sent to the whole fleet, even if one canary confirms it at once. Several in a row would delay all heartbeats
-// until the machines search for another member. So in a large fleet, a round lasts until the members have had time to deliver it.
+// until the machines search for another member. So a round lasts until the members have had time to deliver it.
 func (s *stager) awaitRound(ctx context.Context) error {
 	fewest, since := math.MaxInt, time.Now()
-	delivered := since.Add(min(2*s.folder.Store.Budget.Clients().Spacing(), deliveryMax))
+	delivered := since.Add(min(time.Duration(len(s.roster.Machines()))*deliveryPerTarget, deliveryMax))
 	return s.watch(ctx, math.MaxInt64, func(p Progress) bool {
 		if late := p.countLate(); s.rollout.isLarge() && late < fewest {
 			fewest, since = late, time.Now()

@@ -29,7 +29,7 @@ func (in *entry) gap(source lineage.Source, waited time.Duration) lineage.Gap {
 	if in.record != nil {
 		ttl = time.Duration(in.record.TTL) * time.Second
 	}
-	// In a large fleet, the budget of a client may delay its return.
+	// The budget of a client may delay its return.
 	return lineage.Gap{Missing: true, Source: source, Renewal: ttl + heartbeat.DelayMax, Waited: waited}
 }
 

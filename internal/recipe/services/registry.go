@@ -39,11 +39,15 @@ func heartbeatFrom(ctx context.Context, store coord.Store, r *Registration, know
 		return Result{}, err
 	}
 	var last *change
-	began := time.Now()
+	endTurn := func() {}
+	defer func() { endTurn() }()
 	also := slices.Sorted(maps.Keys(r.Also))
 	result, err := update(ctx, store, r.address(), also, known, func(c *change) (Status, error) {
 		if last == nil && c.keys[endpointKey] == nil && r.status(c.mark != nil) == Passing { // it has no traffic to lose
-			store.Budget.Yield(ctx, time.Since(began))
+			turn, err := store.Turn(ctx, coord.TurnTimeout)
+			if endTurn = turn.End; err != nil {
+				return "", err
+			}
 		}
 		last = c
 		return c.heartbeat(r)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // A stream to a member has at most one pending heartbeat. The heartbeats that the clients of its group send meanwhile are
@@ -29,11 +30,12 @@ func (w *Watches) offerTo(s *clientStream) []byte {
 		return nil
 	}
 	s.expectsOrder = true
-	return (&heartbeatpb.Extension{Offer: &heartbeatpb.Offer{Clients: int64(w.options.Clients())}}).Append(nil)
+	return (&heartbeatpb.Extension{Offer: w.options.Pacer.Offer()}).Append(nil)
 }
 
 // heartbeatReceived queues the heartbeat of a client. It ignores one that does not wait for the previous response.
 func (w *Watches) heartbeatReceived(s *clientStream, r *heartbeatpb.Request) {
+	w.options.Pacer.Book(time.Now())
 	for _, h := range r.Holdings {
 		for _, k := range h.Keys {
 			k.Key, _ = w.options.Namespace.In(k.Key, nil)
@@ -76,16 +78,18 @@ func (w *Watches) forwardHeartbeats(g *group) {
 	g.forwarding = false
 }
 
-// gatherHeartbeats waits for further heartbeats of a large fleet, and reports whether it has. A member sees only one client in the
+// gatherHeartbeats waits for further heartbeats, and reports whether it has. A member sees only one client in the
 // proxy, so it would confirm each request in a round of its own. w.mu is held, and released meanwhile.
 func (w *Watches) gatherHeartbeats(g *group) bool {
-	delay := w.options.Clients().Gather()
-	if delay == 0 || len(g.clients) == 1 || slices.ContainsFunc(g.heartbeats, func(h clientHeartbeat) bool { return !h.request.Periodic }) {
+	if len(g.clients) == 1 { // no further one can arrive
+		return false
+	}
+	if slices.ContainsFunc(g.heartbeats, func(h clientHeartbeat) bool { return !h.request.Periodic }) { // a caller waits
 		return false
 	}
 	w.mu.Unlock()
 	defer w.mu.Lock()
-	return pause.For(w.ctx, delay)
+	return pause.For(w.ctx, pace.IntervalOf(w.options.Pacer.Offer().IntervalMs).Gather())
 }
 
 // takeHeartbeats removes as many heartbeats from the queue as fit into one request, but at least one.
@@ -114,7 +118,8 @@ func (s *clientStream) passNextProgress() {
 // respondToHeartbeats gives each client its part of a member's response, which may be nil.
 func (w *Watches) respondToHeartbeats(batch []clientHeartbeat, r *heartbeatpb.Response) {
 	if r.Confirms() {
-		r.Clients = max(r.Clients, int64(w.options.Clients()))
+		own := w.options.Pacer.Offer()
+		r.Clients, r.IntervalMs = max(r.Clients, own.Clients), max(r.IntervalMs, own.IntervalMs)
 	} else {
 		r = &heartbeatpb.Response{Declined: true}
 	}

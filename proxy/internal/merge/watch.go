@@ -25,7 +25,6 @@ import (
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/internal/format/wire"
-	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"
@@ -39,7 +38,7 @@ type WatchOptions struct {
 
 	Limit responselimit.Limit // memory limit for the events of one revision; default: none
 
-	Clients func() pace.Clients // the size of the fleet, for heartbeats; default: small
+	Pacer *Pacer // default: clients are not paced
 
 	Namespace     namespace.Prefix
 	QueueBytesMax int              // maximum size of the responses queued for one client; default 8 MiB
@@ -85,8 +84,8 @@ func NewWatches(o WatchOptions) *Watches {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.Clients == nil {
-		o.Clients = func() pace.Clients { return 0 }
+	if o.Pacer == nil {
+		o.Pacer = NewPacer(func() int64 { return 0 }, func() *heartbeatpb.Offer { return nil })
 	}
 	if o.Limit == 0 {
 		o.Limit = responselimit.None

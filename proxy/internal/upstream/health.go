@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
 // logHealth logs when members become available, and when none is left.
@@ -30,8 +30,8 @@ func (u *Upstream) logHealth() {
 	u.options.Logger.Warn("no member is available; calls wait for one and then fail", "reason", reasons(members))
 }
 
-// Clients returns the number of clients that the members have.
-func (u *Upstream) Clients() pace.Clients { return u.pool.Budget().Clients() }
+// Budget returns the pace that the members have reported.
+func (u *Upstream) Budget() *heartbeat.Budget { return u.pool.Budget() }
 
 // Health returns nil if a member can serve calls, or the reasons why none can.
 func (u *Upstream) Health() error {

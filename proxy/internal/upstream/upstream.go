@@ -159,7 +159,7 @@ func (u *Upstream) Run(ctx context.Context) {
 		}
 		interval := u.options.ProbeInterval
 		if u.Health() == nil { // otherwise the renewals of its clients wait for the next check
-			interval += u.Clients().Slack() // each machine of a large fleet may have a proxy
+			interval += u.Budget().Interval().Duration() // each machine of a large fleet may have a proxy
 		}
 		select {
 		case <-ctx.Done():

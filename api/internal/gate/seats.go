@@ -1,0 +1,75 @@
+package gate
+
+import (
+	"container/list"
+	"sync"
+
+	"github.com/kvorum/kvorum/internal/base/knob"
+)
+
+// seatsMax is enough to keep the processors and the log busy, while a renewal waits behind only milliseconds of other work.
+const seatsMax = 12
+
+// Seats admits the expensive work that clients do in the background: loads of views, registrations and reports.
+//
+// After a restart or a change of a folder, all machines have such work at once. Served in order of arrival, it would delay the
+// renewals of running machines until their leases expire, and their new registrations would prolong the overload. Priorities
+// within the member do not help, because most of a request's cost arises before the member knows what it is. So a client asks
+// for a turn before it sends the work, and only a fixed number of turns have a seat at a time. The slower the member is, the
+// longer each takes, and the less new work arrives.
+//
+// A free seat goes to each waiting Client in rotation, so a user with three machines does not wait behind another's thousands.
+// The zero value is ready for use.
+type Seats struct {
+	mu       sync.Mutex
+	taken    int
+	queues   map[*Client]*list.List // of chan struct{}; it has the clients in rotation, and a queue may be empty
+	rotation []*Client
+}
+
+// Join adds a turn to the queue of a client. seated is closed when it has a seat. The caller must call leave once.
+func (s *Seats) Join(c *Client) (seated <-chan struct{}, leave func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.queues == nil {
+		s.queues = map[*Client]*list.List{}
+	}
+	if s.queues[c] == nil {
+		s.queues[c], s.rotation = list.New(), append(s.rotation, c)
+	}
+	queue, turn := s.queues[c], make(chan struct{})
+	place := queue.PushBack(turn)
+	s.fillLocked()
+	if queue.Len() > 0 {
+		knob.TurnSeats.Reach()
+	}
+	return turn, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		select {
+		case <-turn:
+			s.taken--
+			s.fillLocked()
+		default:
+			queue.Remove(place)
+		}
+	}
+}
+
+// fillLocked gives the free seats to waiting turns.
+func (s *Seats) fillLocked() {
+	for s.taken < knob.Apply(knob.TurnSeats, seatsMax) && len(s.rotation) > 0 {
+		c := s.rotation[0]
+		s.rotation = s.rotation[1:]
+		queue := s.queues[c]
+		if first := queue.Front(); first != nil {
+			close(queue.Remove(first).(chan struct{}))
+			s.taken++
+		}
+		if queue.Len() > 0 {
+			s.rotation = append(s.rotation, c)
+		} else {
+			delete(s.queues, c)
+		}
+	}
+}
