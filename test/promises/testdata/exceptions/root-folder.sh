@@ -1,5 +1,5 @@
 # apply --prune deletes waiting jobs if its folder is the root.
-# wrong in: 0.7.0
+# wrong in: 0.7.0 0.8.0
 serve m1
 kvorum enqueue mail waiting
 echo 'shop/pool: 1' | kvorum apply / --prune
