@@ -78,6 +78,7 @@ var actions = []action{
 	{name: "restart-loop", targets: anyMachine, inject: restartLoop},
 	{name: "slow-network", targets: anyMachine, inject: slowNetwork},
 	{name: "slow-apply", targets: anyMember, inject: slowApply},
+	{name: "overload", targets: anyMember, inject: overload},
 	{name: "reset", targets: anyMachine, inject: resetConnections},
 	{name: "failing-calls", targets: append([]string{holderRole, holderRole}, programNames...), inject: failCalls},
 	{name: "failing-reloads", targets: slices.Concat(programNames[:1], agentNames), inject: failReloads, uses: folderOnly},
@@ -101,6 +102,7 @@ var actions = []action{
 	{name: "abort", do: abort, harm: harmless, uses: folderOnly, rollout: 100, evidence: "release abort"},
 	{name: "routine", targets: routineNames, do: runRoutine, harm: harmless, evidence: "routine"},
 	{name: "script", targets: scriptTargets(), do: runScript, harm: harmless, fits: hasPrograms, uses: []string{keysWorkload, jobsWorkload}},
+	{name: "renewers", targets: []string{"late", "irregular", "serial"}, do: runRenewers, harm: harmless, calm: settleTime},
 	{name: "compact", do: compact, harm: harmless, evidence: "compaction"},
 	{name: "careless", do: (*world).runCareless, harm: harmless, fits: hasPasswords},
 	{name: "quota", targets: []string{"/shop/", "/kvorum/releases//shop/", "/kvorum/reports//shop/"}, do: exhaustQuota},
@@ -233,6 +235,11 @@ func slowApply(m *machine) (end func()) { return raise(&m.lags) }
 // slowNetwork makes round trips take up to twice the time after which clients regard a member as silent.
 func slowNetwork(m *machine) (end func()) {
 	return both(m.Slow(between(m.w.newRandom(), 50*time.Millisecond, 500*time.Millisecond)), raise(&m.delays))
+}
+
+// overload lets a member process only 200 to 1,000 packets a second, which the busy programs exceed.
+func overload(m *machine) (end func()) {
+	return both(m.Charge(between(m.w.newRandom(), time.Millisecond, 6*time.Millisecond)), raise(&m.delays))
 }
 
 // restartLoop kills each new process, at a different point of its start, for at most a minute.

@@ -30,7 +30,7 @@ func (w *world) runCareless(_ string, length time.Duration) {
 		defer stop()
 		own, s := "/"+carelessName+"/", p.newSession(carelessName, newClientProtocol(c))
 		w.repeat(running, 100*time.Millisecond, func(random *rand.Rand) {
-			if w.unprotected.Load() {
+			if w.excuses("the other team at a store without users", w.unprotected.Load()) {
 				return
 			}
 			ctx, cancel := context.WithTimeout(running, carelessTimeout)

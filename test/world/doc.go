@@ -11,7 +11,8 @@
 // use TLS with certificates of half a minute. In another fifth, clients list an address at which a foreign cluster may start.
 //
 // Most runs lower some limits of package knob to a few events, keys or bytes, so that small data overflows queues, and is
-// read, sent and written in pieces. The same package delays the loops of a member that is frozen or slow.
+// read, sent and written in pieces. Others let a few clients count as a large fleet, or wait for their turns. The same package
+// delays the loops of a member that is frozen or slow.
 //
 // A cutover moves all clients to a standby 100 ms away, by an orderly or a forced promotion, and then back.
 //
@@ -20,6 +21,8 @@
 // both teams also use etcd's client, the JSON gateway, /api/v1 and the v2 API, at each member and at the proxy. Releases
 // and edits of the folder are generated too, and each machine must end up with exactly its keys. The seed draws the stages,
 // approvals, tolerance and retries of each release, and how its services start or fail. pipeline.expect computes the outcome.
+//
+// Other programs renew their leases late, irregularly or one after the other. None may end early, or over a second late.
 //
 // One more program, the idler, waits throughout the run for a key, a folder, a service and a queue that change only at the end.
 //
@@ -48,7 +51,8 @@
 //	KVORUM_TIER=campaign go test ./test/world -run TestRollouts -v     counts of promoted and contained releases
 //
 // With -duration, TestSeeds starts runs until that time has passed. With -v, it reports the steps that took effect, the
-// operations that were checked, and how often each limit was exceeded. It fails if an action never took effect in twenty
+// operations that were checked, how often each limit was exceeded, and how often each excuse applied.
+// It fails if an action never took effect in twenty
 // steps, or if 500 runs have missed an action or a limit.
 //
 // # Recovery and leaks
@@ -70,7 +74,7 @@
 //     A frozen member also stops its ticks, its applies and the timers of its leader's tasks.
 //   - A killed server keeps the files that it had at that moment, synced or not. Packages sim and member lose power.
 //   - The disk thread of the log and DNS wait in the kernel, where virtual time stops. Both are off.
-//   - Computing takes no time, and writes to the network never block, so nothing is ever overloaded.
+//   - Computing takes no time, and writes to the network never block, so only the action "overload" builds up a queue.
 //   - gRPC holds the mutex of a stream while it waits for a connection to retry it on. A concurrent Send stops virtual time,
 //     so a run fails, rarely, with a standstill in clientStream.withRetry.
 //   - The race detector is of no use, since the commands share a process, and each sets variables of gRPC and cobra.

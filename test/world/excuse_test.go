@@ -37,7 +37,16 @@ func (m *machine) strike(inject injection) (end func()) {
 
 // isExcused reports whether a fault of the machine or its route is in progress.
 func (m *machine) isExcused() bool {
-	return m.faults.Load() > 0 || m.route() != nil && m.route().isExcused()
+	return m.w.excuses("a machine with a fault", m.faults.Load() > 0) ||
+		m.w.excuses("a machine behind a route with a fault", m.route() != nil && m.route().faults.Load() > 0)
+}
+
+// excuses returns applies, and counts the uses of an excuse for the report of a campaign.
+func (w *world) excuses(what string, applies bool) bool {
+	if applies {
+		w.tally.add(excused+what, 1)
+	}
+	return applies
 }
 
 // isMute reports whether no request of the machine can reach the cluster, because of a fault of its own or its route.
@@ -57,7 +66,7 @@ func (w *world) isOut() bool {
 	if w.reduced.Load() && !w.hasLostMember() {
 		failed++
 	}
-	return failed > 1 || w.outages.Load() > 0
+	return w.excuses("all machines during an outage", failed > 1 || w.outages.Load() > 0)
 }
 
 func (w *world) countMembers(matches func(*machine) bool) (count int) {

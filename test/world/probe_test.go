@@ -8,6 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -29,6 +30,14 @@ func (w *world) leeway() time.Duration {
 		return 0
 	}
 	return 2 * time.Second
+}
+
+// watchFailoverTime allows an idle watch in a large fleet the five seconds of docs/scale.md to leave its member, instead of one.
+func (w *world) watchFailoverTime() time.Duration {
+	if w.Limits[knob.PacedClients.Name] > 0 {
+		return failoverTime + 4*time.Second
+	}
+	return failoverTime
 }
 
 // settleTime is how long the previous fault must be over for the next one to count as single.
@@ -65,6 +74,9 @@ func (p *process) probe(running context.Context) error {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 		written, err := c.Put(ctx, key, "")
+		if took := time.Since(began); took > failoverTime+w.leeway() {
+			err = fmt.Errorf("the put alone has taken %v", took)
+		}
 		if err == nil {
 			if changes == nil {
 				changes = c.Watch(p.ctx, key, clientv3.WithRev(written.Header.Revision))
@@ -72,7 +84,7 @@ func (p *process) probe(running context.Context) error {
 			err = awaitChange(ctx, changes, written.Header.Revision)
 		}
 		cancel()
-		if slowest = max(slowest, time.Since(began)); err != nil || slowest > failoverTime+w.leeway() {
+		if slowest = max(slowest, time.Since(began)); err != nil || slowest > w.watchFailoverTime()+w.leeway() {
 			return fmt.Errorf("after a single fault, a change by %s has taken %v (error: %v)", p.name, slowest, err)
 		}
 	}

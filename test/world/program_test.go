@@ -169,7 +169,7 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
-	isLockedOut := coord.NeedsLogin(err) && p.mayHaveWrongPassword()
+	isLockedOut := coord.NeedsLogin(err) && p.w.excuses("a worker with an outdated password", p.mayHaveWrongPassword())
 	if ctx.Err() == nil && !isLockedOut { // the supervisor would hide this
 		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
 	}

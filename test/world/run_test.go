@@ -35,8 +35,8 @@ var (
 // The seeds of the quick and the full tier. They are cheap for the actions that they have. A change of the generator
 // needs new ones, which TestFullTier_HasEveryAction notices.
 var (
-	quickSeeds = []uint64{689}
-	fullSeeds  = []uint64{334, 1389, 1644, 1720, 1925, 2357, 2449, 3065, 3313, 3500, 3591}
+	quickSeeds = []uint64{364}
+	fullSeeds  = []uint64{87, 486, 644, 864, 1007, 1449, 2564, 2679, 2822, 2994, 3563}
 )
 
 func usesFixedSeeds() bool {

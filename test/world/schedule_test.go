@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -186,19 +187,22 @@ func (g *generator) drawSetup() {
 	}
 }
 
-// drawLimits lowers half of the limits in three runs of four.
+// drawLimits lowers half of the limits in three runs of four. Each limit has its own random numbers, so a new one leaves the
+// rest of each seed's schedule unchanged.
 func (g *generator) drawLimits() {
 	if g.chance(25) {
 		return
 	}
 	g.Limits = map[string]int{}
 	for _, limit := range knob.Limits {
-		switch {
-		case g.chance(50):
+		switch random := rand.New(rand.NewPCG(g.Seed, uint64(crc32.ChecksumIEEE([]byte(limit.Name))))); {
+		case random.IntN(2) == 0:
 		case strings.HasSuffix(limit.Name, "-bytes"):
-			g.Limits[limit.Name] = 1 << g.random.IntN(11)
+			g.Limits[limit.Name] = 1 << random.IntN(11)
+		case limit == knob.PacedClients: // the interval may then settle anywhere below its maximum
+			g.Limits[limit.Name] = 1 << random.IntN(6)
 		default:
-			g.Limits[limit.Name] = pick(g.random, []int{1, 1, 2, 3})
+			g.Limits[limit.Name] = pick(random, []int{1, 1, 2, 3})
 		}
 	}
 }

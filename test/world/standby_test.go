@@ -136,6 +136,7 @@ func (w *world) hadOnlyCutover(d time.Duration) bool {
 // all clients should have left it. It returns the result of retire, which stops the source.
 func (w *world) promote(to map[netip.AddrPort]netip.AddrPort, delay time.Duration, retire func() (resume func())) func() {
 	w.awaitReplication()
+	w.tally.add(excused+"reads at a superseded source", 1)
 	defer w.history.excuseReads()()
 	checkLock := w.holdLockAtSource()
 	w.migrate("follow", "promote")

@@ -26,6 +26,7 @@ const (
 	lowered   = "lowered: "   // runs, by limit
 	reached   = "reached: "   // uses of the path beyond a limit
 	checked   = "checked: "
+	excused   = "excused: " // checks that were skipped or relaxed; see world.excuses
 )
 
 const (

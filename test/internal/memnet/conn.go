@@ -150,6 +150,9 @@ func (c *conn) send(data []byte) {
 	if c.n.outlier > 0 && c.n.random.IntN(outlierOdds) == 0 {
 		delay += time.Duration(c.n.random.Int64N(int64(c.n.outlier)))
 	}
+	if c.dialed {
+		delay += c.peer.owner.host.enqueue()
+	}
 	c.peer.inbox = append(c.peer.inbox, segment{data, time.Now().Add(delay)})
 	if len(c.peer.inbox) == 1 {
 		c.peer.wakeAt(c.peer.inbox[0].arrival)

@@ -81,6 +81,8 @@ type Host struct {
 	lastPort    uint16
 	sent        int
 	distance    time.Duration
+	cost        time.Duration // see Charge
+	busyUntil   time.Time     // when it has processed all requests that were sent to it
 	redirects   map[netip.AddrPort]netip.AddrPort
 }
 
@@ -114,6 +116,19 @@ func (h *Host) Freeze() (end func()) { return h.n.inject(func(delta int) { h.fro
 // Slow adds a further delay to each packet from or to the host.
 func (h *Host) Slow(by time.Duration) (end func()) {
 	return h.n.inject(func(delta int) { h.distance += time.Duration(delta) * by })
+}
+
+// Charge makes each write to a connection that the host has accepted take some of its time. The host processes one after the
+// other, so its delay grows for as long as they arrive faster than that.
+func (h *Host) Charge(cost time.Duration) (end func()) {
+	return h.n.inject(func(delta int) { h.cost += time.Duration(delta) * cost })
+}
+
+// enqueue returns how long a request that is sent now waits and is processed.
+func (h *Host) enqueue() time.Duration {
+	delay := max(time.Until(h.busyUntil), 0) + h.cost
+	h.busyUntil = time.Now().Add(delay)
+	return delay
 }
 
 // Reset makes a percentage of the writes from or to the host reset their connection. Its unread bytes are lost.
