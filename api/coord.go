@@ -28,7 +28,6 @@ func (a *API) host() coord.Host {
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
 
-		HasState:         true,
 		MemoryBytes:      host.Memory(),
 		RequestBytesMax:  a.options.RequestBytesMax,
 		ConsulDatacenter: a.options.Requests.ConsulDatacenter,

@@ -40,8 +40,6 @@ type Host struct {
 	// that do not use them. It is nil at a proxy.
 	HasKeys func(prefix string) bool
 
-	HasState bool // it is a member, so a serializable read needs no network, and sees all earlier writes of this host
-
 	Namespace string // the prefix that a proxy adds to all keys; the permissions of roles include it
 
 	// ConsulDatacenter is the only datacenter that Consul's routes accept. If it is empty, they accept any.

@@ -83,51 +83,15 @@ func (q *queue) putRound(_ context.Context, requests []*putCall) []*putCall {
 // tryPut returns false if another host has added jobs between its read and its write. A repetition reuses the leases
 // and the check of space, since each call in between makes it less likely that a slow host ever succeeds.
 func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall, began time.Time, checkSpace func() error) (bool, error) {
-	var p putPlan
-	if q.module.host.HasState {
-		p, _ = q.plan(ctx, s, batch, true, checkSpace) // an error may be outdated too
-	}
-	if len(p.accepted) < len(batch) {
-		var err error
-		if p, err = q.plan(ctx, s, batch, false, checkSpace); len(p.accepted) == 0 {
-			return err == nil, err
-		}
-	}
-
-	written, err := q.producerLeases.commit(ctx, s, began, func(lease func(time.Duration) int64) *pb.TxnRequest {
-		txn := kv.If(kv.Modified(q.last(), p.modified), kv.Put(q.last(), strconv.AppendInt(nil, p.last, 10), 0))
-		for _, r := range p.accepted {
-			txn.Success = append(txn.Success, q.writesOf(r.Put, r.added.ID, lease)...)
-		}
-		return txn
-	})
-	return written.GetSucceeded(), err
-}
-
-// putPlan is the jobs that one transaction adds.
-type putPlan struct {
-	accepted []*putCall
-	last     int64 // the highest ID afterwards
-	modified int64 // the revision of the key "last" on which the plan is based
-}
-
-// plan reads the queue, and sets the result that each request has if the plan is committed.
-//
-// A local read needs no quorum, but may be stale. That is safe for a plan that accepts all jobs, since its transaction fails if the
-// key "last" has changed (Q4). It is not safe for a duplicate or a rejection, whose reason may have ended.
-func (q *queue) plan(ctx context.Context, s coord.Store, batch []*putCall, local bool, checkSpace func() error) (putPlan, error) {
 	reads := []kv.Op{kv.Get(q.last()), q.count(jobs), q.count(dead)}
 	for _, r := range batch {
 		if r.Put.Key != "" {
 			reads = append(reads, kv.Get(q.folder(ids)+r.Put.Key))
 		}
 	}
-	for _, r := range reads {
-		r.GetRequestRange().Serializable = local
-	}
 	read, _, err := kv.Read(ctx, s, reads...)
 	if err != nil {
-		return putPlan{}, err
+		return false, err
 	}
 	counter, length := kv.First(read[0]), read[1].Count+read[2].Count
 	known := map[string]int64{} // IDs by the key below ids/
@@ -159,7 +123,18 @@ func (q *queue) plan(ctx context.Context, s coord.Store, batch []*putCall, local
 			}
 		}
 	}
-	return putPlan{accepted, last, counter.GetModRevision()}, nil
+	if len(accepted) == 0 {
+		return true, nil
+	}
+
+	written, err := q.producerLeases.commit(ctx, s, began, func(lease func(time.Duration) int64) *pb.TxnRequest {
+		txn := kv.If(kv.Modified(q.last(), counter.GetModRevision()), kv.Put(q.last(), strconv.AppendInt(nil, last, 10), 0))
+		for _, r := range accepted {
+			txn.Success = append(txn.Success, q.writesOf(r.Put, r.added.ID, lease)...)
+		}
+		return txn
+	})
+	return written.GetSucceeded(), err
 }
 
 func (q *queue) writesOf(p Put, id int64, lease func(time.Duration) int64) []kv.Op {

@@ -17,7 +17,6 @@
 //	Q2: a transaction that gives a free job a claim also writes the job. So a job that was seen free, and whose
 //	    key has not changed since, is still free.
 //	Q3: only a transaction that finds the receipt in the claim ends or renews it.
-//	Q4: a transaction that makes the queue longer, or creates an idempotency key, also writes the key "last".
 package queue
 
 import (
