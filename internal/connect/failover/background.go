@@ -65,7 +65,7 @@ func (p *Pool) worksLocked() bool { return !slices.ContainsFunc(p.mu.endpoints, 
 
 // showsOutageLocked reports whether an endpoint is silent or has no leader, and no other has responded meanwhile.
 func (p *Pool) showsOutageLocked(e *Endpoint) bool {
-	if !e.leaderless && p.stateLocked(e) != silent { // a standby fails its probes too, but serves reads
+	if e.down.IsZero() && p.stateLocked(e) != silent { // a standby fails its probes too, but serves reads
 		return false
 	}
 	return !slices.ContainsFunc(p.mu.endpoints, func(other *Endpoint) bool {

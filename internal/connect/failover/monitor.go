@@ -32,7 +32,7 @@ func (p *Pool) monitor(e *Endpoint) {
 		p.mu.Lock()
 		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
 		e.monitored, e.suspected = busy, false
-		slack := p.timingLocked().slack
+		slack, least := p.timingLocked().slack, p.leastSlackLocked(e)
 		p.mu.Unlock()
 		if !busy {
 			return
@@ -55,12 +55,29 @@ func (p *Pool) monitor(e *Endpoint) {
 			p.leaveLocked(e)
 			p.mu.Unlock()
 		case failed != nil:
+			p.mu.Lock()
+			p.mu.outage = time.Now()
+			p.mu.Unlock()
 			p.considerSpare(e, failed)
 			if !failed.isRunning() {
-				wait += p.budget.Spend(slack) // no endpoint works, so all clients are searching
+				wait += max(least, p.budget.Spend(slack)) // no endpoint works, so all clients are searching
 			}
 		}
 	}
+}
+
+// leastSlackLocked returns the slack that all pending calls of an endpoint have. An only endpoint has none, since the next probe
+// may reach another member.
+func (p *Pool) leastSlackLocked(e *Endpoint) time.Duration {
+	if len(p.mu.endpoints) == 1 {
+		return 0
+	}
+	t := p.timingLocked()
+	least := t.slack
+	for c := range e.pending {
+		least = min(least, t.slackOf(c))
+	}
+	return least
 }
 
 // leaveLocked moves the calls of an endpoint that has failed a probe while another one works.
@@ -70,6 +87,10 @@ func (p *Pool) leaveLocked(e *Endpoint) {
 		// An application's call has an endpoint probed early, when it may only be slow. If all clients moved their background
 		// calls for that, they would overload the other members.
 		if isSilent && time.Since(e.heard) < t.slackOf(c) {
+			return false
+		}
+		// After an outage, the members do not all recover at the same moment, and the first must not get all clients.
+		if !isSilent && time.Since(p.mu.outage) < 2*t.slackOf(c) {
 			return false
 		}
 		return !c.needsNoLeader || isSilent
@@ -135,15 +156,11 @@ func (p *Pool) stillFails(ctx context.Context, e *Endpoint, other *probe) bool {
 func (p *Pool) findWorking(ctx context.Context, e *Endpoint, own *probe) *probe {
 	var others []*probe
 	p.mu.Lock()
-	t := p.timingLocked()
-	slack := t.slack // that all pending calls have
-	for c := range e.pending {
-		slack = min(slack, t.slackOf(c))
-	}
+	isUrgent := p.leastSlackLocked(e) < probeInterval
 	for _, other := range p.mu.endpoints {
 		switch {
 		case other == e, !other.isHealthy():
-		case other.leaderless && time.Since(other.probe.began) < slack: // all clients would poll it during an election
+		case !isUrgent && time.Since(other.down) < p.budget.Interval().Duration(): // all clients would poll it during an election
 		default:
 			others = append(others, p.probeLocked(other))
 		}

@@ -51,6 +51,7 @@ type Pool struct {
 		checked   wake.Notifier // notified when a check has another result than the one before
 		probed    wake.Notifier // notified when a probe ends
 		learners  learnerSeries
+		outage    time.Time     // when a monitor last found no endpoint that works
 		spared    time.Time     // when considerSpare last opened a connection
 		ttl       time.Duration // see situation
 		turn      int           // index at which the endpoint search for a gRPC call begins

@@ -144,7 +144,10 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 		e.recovered = now
 	}
 	e.refused = isRefusal(r.err)
-	e.leaderless = e.refused && isFault(r.err, fault.NoLeader)
+	e.down = time.Time{}
+	if e.refused && (isFault(r.err, fault.NoLeader) || r.took > e.probeLimit()) {
+		e.down = now
+	}
 	if e.failed {
 		return
 	}
@@ -206,7 +209,7 @@ func requireLeader(ctx context.Context) context.Context {
 // checkHealth succeeds if a server responds, and meets the conditions in the headers of ctx. By default, that needs no login,
 // no disk and no quorum, so a busy member passes too. The context must be pinned to an endpoint.
 func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (requestid.Position, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, p.budget.Interval().Extend(probeTimeout))
 	defer cancel()
 	ctx = metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
 	var trailer metadata.MD

@@ -9,16 +9,16 @@ type evidence struct {
 	timedOut time.Time // when a call last reached its deadline
 
 	// From probes, and from the heartbeats that replace them.
-	passed     time.Time     // when it was last shown to work
-	asked      time.Time     // since when probes have had no response; zero if the last one has had one
-	failed     bool          // it has failed the last probe, or has rejected a call since for a reason that lasts
-	refused    bool          // a member has responded to the last probe that it cannot serve
-	leaderless bool          // that was for lack of a leader
-	recovered  time.Time     // when a probe last passed after such a response
-	overtaken  time.Time     // when a health check last remained without a response, although a later one passed
-	roundTrip  time.Duration // a decaying maximum of the durations of health checks
-	lineageID  uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
-	reported   time.Time     // when it last passed or returned a position
+	passed    time.Time     // when it was last shown to work
+	asked     time.Time     // since when probes have had no response; zero if the last one has had one
+	failed    bool          // it has failed the last probe, or has rejected a call since for a reason that lasts
+	refused   bool          // a member has responded to the last probe that it cannot serve
+	down      time.Time     // the time of that response, if the member had no leader or was returning from a silence
+	recovered time.Time     // when a probe last passed after such a response
+	overtaken time.Time     // when a health check last remained without a response, although a later one passed
+	roundTrip time.Duration // a decaying maximum of the durations of health checks
+	lineageID uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
+	reported  time.Time     // when it last passed or returned a position
 
 	// From the checks of a proxy.
 	discovered bool   // its address was not configured

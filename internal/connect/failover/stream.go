@@ -157,7 +157,7 @@ func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
 		p.budget.Observe(&heartbeatpb.Offer{Clients: r.Clients, IntervalMs: r.IntervalMs})
 		p.reportLocked(e, requestid.ParsePosition(r.Position))
-		e.passed = e.heard
+		e.passed, e.down = e.heard, time.Time{}
 	}
 }
 
