@@ -16,6 +16,7 @@ var errPanicked = errors.New("its process has panicked")
 
 // during sends the reports while follow runs. It then withdraws them, unless a panic has ended follow.
 func (r *reporter) during(ctx context.Context, store coord.Store, timeout time.Duration, follow func() error) error {
+	// A member that hangs must leave time to try another one before a report expires.
 	timeout = min(timeout, machines.Interval)
 	running, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -24,13 +25,13 @@ func (r *reporter) during(ctx context.Context, store coord.Store, timeout time.D
 	defer func() {
 		cancel()
 		wg.Wait()
-		if !hasPanicked {
-			r.start(running, store, timeout)() // its context has ended, so it only withdraws
-			return
-		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
-		r.reportPanic(ctx, store)
+		if hasPanicked {
+			r.reportPanic(ctx, store.WithoutTurns())
+		} else {
+			r.withdraw(ctx, store)
+		}
 	}()
 	err := follow()
 	hasPanicked = r.follower.HasPanicked != nil && r.follower.HasPanicked()

@@ -89,22 +89,10 @@ func (r *reporter) current() []machines.Report {
 	return slices.Clone(r.reports)
 }
 
-// start sends the reports until stop is called, which withdraws them.
-func (r *reporter) start(ctx context.Context, store coord.Store, timeout time.Duration) (stop func()) {
-	// A member that hangs must leave time to try another one before a report expires.
-	timeout = min(timeout, machines.Interval)
-	running, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { r.run(running, store, timeout) })
-	return func() {
-		cancel()
-		wg.Wait()
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		defer cancel()
-		for _, sender := range r.senders {
-			// A rollout takes a report that is left behind for a crash, so this outlasts an election.
-			for failover.Transient(sender.Withdraw(ctx, store)) && pause.For(ctx, outagePause) {
-			}
+// withdraw removes the reports. A rollout takes one that is left behind for a crash, so this outlasts an election.
+func (r *reporter) withdraw(ctx context.Context, store coord.Store) {
+	for _, sender := range r.senders {
+		for failover.Transient(sender.Withdraw(ctx, store)) && pause.For(ctx, outagePause) {
 		}
 	}
 }
