@@ -57,7 +57,8 @@ func TestRollout_SpacesItsRoundsByTheMachinesOfItsFolder(t *testing.T) {
 		var observer sync.WaitGroup
 		observer.Go(func() {
 			for i := 0; i < 500 && other.history() == "a=1"; i++ {
-				if time.Sleep(10 * time.Millisecond); canary.history() == "a=1" {
+				time.Sleep(10 * time.Millisecond)
+				if canary.history() == "a=1" {
 					first = time.Now()
 				}
 			}

@@ -45,7 +45,8 @@ func heartbeatFrom(ctx context.Context, store coord.Store, r *Registration, know
 	result, err := update(ctx, store, r.address(), also, known, func(c *change) (Status, error) {
 		if last == nil && c.keys[endpointKey] == nil && r.status(c.mark != nil) == Passing { // it has no traffic to lose
 			turn, err := store.Turn(ctx, coord.TurnTimeout)
-			if endTurn = turn.End; err != nil {
+			endTurn = turn.End
+			if err != nil {
 				return "", err
 			}
 		}
