@@ -43,7 +43,7 @@ etcd_debugging_server_watch_send_loop_control_stream_duration_seconds
 etcd_debugging_server_watch_send_loop_progress_duration_seconds
 
 etcd_debugging_lease_granted_total etcd_debugging_lease_revoked_total etcd_debugging_lease_renewed_total
-etcd_debugging_server_lease_expired_total etcd_debugging_lease_ttl_total kvorum_lease_expiries_postponed_total
+etcd_debugging_server_lease_expired_total etcd_debugging_lease_ttl_total
 
 etcd_server_request_duration_seconds etcd_server_range_duration_seconds etcd_server_apply_duration_seconds etcd_server_slow_apply_total
 etcd_server_client_requests_total grpc_server_started_total grpc_server_handled_total grpc_server_msg_received_total grpc_server_msg_sent_total
@@ -66,6 +66,7 @@ etcd_network_snapshot_receive_success etcd_network_snapshot_receive_total_durati
 var still = map[string]string{
 	"etcd_server_is_learner":                             "it is 1 only until the member that joins is promoted",
 	"kvorum_history_cache_hits_total":                    "the indexes of older revisions may already have expired",
+	"kvorum_lease_expiries_postponed_total":              "the leader is neither slow nor suspended",
 	"kvorum_server_stalled":                              "both members make progress",
 	"kvorum_cluster_failure_tolerance":                   "two members survive no failure",
 	"kvorum_disk_inodes":                                 "some file systems have no fixed number",

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/client"
 )
 
@@ -79,6 +81,23 @@ func TestDelay_EndsAtItsOriginalTimeAfterARestart(t *testing.T) {
 			return true
 		})
 		if done != 2 {
+			t.Errorf("%d jobs are done", done)
+		}
+	})
+}
+
+// The sample has the format of commit 46812ef5, which every later version must read.
+func TestDelay_EndsAtAStoredTime(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		must(t, errorOf(c.program("", c.urls()...).Enqueue(within(t), "mail", nil, &client.EnqueueOptions{Delay: time.Hour})))
+		delays, err := c.all.Get(within(t), "/kvorum/queues/mail/delays/", clientv3.WithPrefix())
+		if err != nil || len(delays.Kvs) != 1 {
+			t.Fatalf("the delays are %v: %v", delays, err)
+		}
+		must(t, errorOf(c.all.Put(within(t), string(delays.Kvs[0].Key), "2000-01-01T00:00:01.5Z", clientv3.WithIgnoreLease())))
+		c.members[0].kill()
+		c.members[0].restart()
+		if done := c.workFor(20*time.Second, 0, func(client.Job) bool { return true }); done != 1 {
 			t.Errorf("%d jobs are done", done)
 		}
 	})
