@@ -33,10 +33,10 @@ func must[T any](value T, err error) T {
 }
 
 func TestGreeter_IsInTheGuide(t *testing.T) {
-	guide := string(must(os.ReadFile("../docs/applications.md")))
-	for _, name := range []string{"greeter/main.go", "greeter/greeter.py"} {
+	for name, page := range map[string]string{"greeter/main.go": "go.md", "greeter/greeter.py": "languages.md"} {
+		guide := string(must(os.ReadFile("../docs/guides/" + page)))
 		if _, code, _ := strings.Cut(string(must(os.ReadFile(name))), "\n"); !strings.Contains(guide, code) {
-			t.Errorf("docs/applications.md differs from %s", name)
+			t.Errorf("docs/guides/%s differs from %s", page, name)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func clientOf(t *testing.T, endpoints ...string) *clientv3.Client {
 	return client
 }
 
-// TestOneBadMember measures the figures in docs/reliability.md. It needs an idle machine.
+// TestOneBadMember measures the figures in docs/guides/reliability.md. It needs an idle machine.
 func TestOneBadMember(t *testing.T) {
 	testenv.Campaign(t)
 	for name, connect := range map[string]func(*testing.T, *kvorumtest.Cluster) *clientv3.Client{

@@ -48,7 +48,7 @@ jobs:
           sudo git config --global --add safe.directory '*'
           sudo env "PATH=$PATH" bash -c "$COMMAND"
 
-  # Only this job uses another Go than the tested one. docs/publishing.md says what to do with its result.
+  # Only this job uses another Go than the tested one. PUBLISHING.md says what to do with its result.
   newest-go:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

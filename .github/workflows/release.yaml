@@ -1,4 +1,4 @@
-# Publishes a tag to the releases and the container registry of this repository. See docs/publishing.md.
+# Publishes a tag to the releases and the container registry of this repository. See PUBLISHING.md.
 # This workflow has never run.
 name: Release
 

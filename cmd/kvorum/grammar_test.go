@@ -71,7 +71,7 @@ func TestGrammar_AllPointsInTimeHaveOneSyntax(t *testing.T) {
 	}
 }
 
-// A documented output is a row of docs/output.md.
+// A documented output is a row of docs/reference/output.md.
 type documented struct{ section, text string }
 
 // oneValue reports whether the command prints exactly one JSON value.
@@ -80,7 +80,7 @@ func (d documented) oneValue() bool { return d.section != "Streams" && d.section
 var quoted = regexp.MustCompile("`([^`]+)`")
 
 func documentedOutput(t *testing.T) map[string]documented {
-	text, err := os.ReadFile("../../docs/output.md")
+	text, err := os.ReadFile("../../docs/reference/output.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,13 +120,13 @@ func TestGrammar_AllCommandsHaveADocumentedOutput(t *testing.T) {
 	}
 	for name := range leaves(root) {
 		if row, ok := rows[name]; !ok {
-			t.Errorf("docs/output.md has no row for %s", name)
+			t.Errorf("docs/reference/output.md has no row for %s", name)
 		} else if row.oneValue() && !tried[name] {
 			t.Errorf("testdata/json.txt does not run %s", name)
 		}
 		delete(rows, name)
 	}
 	for name := range rows {
-		t.Errorf("docs/output.md describes %s, which is not a command", name)
+		t.Errorf("docs/reference/output.md describes %s, which is not a command", name)
 	}
 }

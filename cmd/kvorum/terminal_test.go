@@ -88,7 +88,7 @@ func TestGrammar_AllCommandsPrintTheDocumentedJSON(t *testing.T) {
 		if !isArray {
 			elements = []any{value}
 		} else if !strings.Contains(row, "array") {
-			t.Errorf("%s: docs/output.md does not say that it prints an array", line)
+			t.Errorf("%s: docs/reference/output.md does not say that it prints an array", line)
 		}
 		missing := map[string]bool{}
 		for _, element := range elements {
@@ -103,7 +103,7 @@ func TestGrammar_AllCommandsPrintTheDocumentedJSON(t *testing.T) {
 			}
 		}
 		if len(missing) > 0 {
-			t.Errorf("%s: docs/output.md lacks %q", line, slices.Sorted(maps.Keys(missing)))
+			t.Errorf("%s: docs/reference/output.md lacks %q", line, slices.Sorted(maps.Keys(missing)))
 		}
 	}
 }

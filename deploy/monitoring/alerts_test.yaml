@@ -77,7 +77,7 @@ tests:
               summary: The cluster kvorum has no quorum or no leader
               description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
               findings: no-quorum no-leader no-response waiting-for-member waiting-for-data
-              runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
+              runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#members-and-quorum
 
   - name: all members run without a leader, and have elected many
     interval: 1m

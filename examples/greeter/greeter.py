@@ -1,4 +1,4 @@
-"""The service of docs/applications.md: python3 greeter.py 127.0.0.1:8001 http://127.0.0.1:23790"""
+"""The service of docs/guides/languages.md: python3 greeter.py 127.0.0.1:8001 http://127.0.0.1:23790"""
 import base64, json, os, re, signal, sys, threading, time
 from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -1,4 +1,4 @@
-// Greeter is the service of docs/applications.md: go run ./examples/greeter 127.0.0.1:8000
+// Greeter is the service of docs/guides/go.md: go run ./examples/greeter 127.0.0.1:8000
 package main
 
 import (

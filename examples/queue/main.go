@@ -7,7 +7,7 @@
 //	queue                  # take items, and wait for more
 //
 // All consumers compete for the oldest item, which is wasteful beyond a few of them. The queues of kvorum's
-// HTTP API need two requests for each job with any number of workers: see docs/queues.md.
+// HTTP API need two requests for each job with any number of workers: see docs/guides/queues.md.
 package main
 
 import (

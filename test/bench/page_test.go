@@ -87,7 +87,7 @@ func TestPages_EachLoadReplacesOnlyItsFigures(t *testing.T) {
 }
 
 func TestPages_TheManualNamesExistingLoads(t *testing.T) {
-	p, err := openPages("../../docs/performance.md")
+	p, err := openPages("../../docs/reference/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func peakMemory(t *testing.T, p *process) (bytes int64) {
 	return bytes << 10
 }
 
-// TestCatchUp_FitsTheCapacityPlan measures a follower that replaces its data by a snapshot; see docs/scale.md.
+// TestCatchUp_FitsTheCapacityPlan measures a follower that replaces its data by a snapshot; see docs/reference/scale.md.
 func TestCatchUp_FitsTheCapacityPlan(t *testing.T) {
 	testenv.Campaign(t)
 	const keys, keyBytes, valueBytes, batch = 840_000, 16, 200, 2000

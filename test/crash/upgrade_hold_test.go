@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// testUpgradeHold follows docs/upgrade.md: it upgrades all members with --hold-format, rolls all of them back, and
+// testUpgradeHold follows docs/guides/upgrade.md: it upgrades all members with --hold-format, rolls all of them back, and
 // upgrades them again without the flag. No write is lost, and only the last upgrade raises the format.
 func testUpgradeHold(t *testing.T, from release, old string) {
 	flags := slices.Concat(clusterFlags, []string{"--enable-v2=true"})

@@ -16,11 +16,7 @@ var (
 // TestCommands_NameExistingTests checks the arguments of each "go test" in the documents: that -run or -bench match a
 // test in each package, and that the command has the build tag if such a test needs it.
 func TestCommands_NameExistingTests(t *testing.T) {
-	documents, err := filepath.Glob("../../docs/*.md")
-	if err != nil || len(documents) == 0 {
-		t.Fatalf("found documents %v, %v", documents, err)
-	}
-	for _, document := range append(documents, "../README.md", "../../CONTRIBUTING.md", "../../examples/README.md") {
+	for _, document := range append(manualPages(t), "../../PUBLISHING.md", "../README.md", "../../CONTRIBUTING.md", "../../examples/README.md") {
 		text, err := os.ReadFile(document)
 		if err != nil {
 			t.Fatal(err)

@@ -54,7 +54,7 @@ func TestCurl(t *testing.T) {
 		testenv.Missing(t, "curl is not installed")
 	}
 	server := process.Start(t, process.Options{Flags: []string{"--enable-v2=true"}})
-	all := scripts(t, "../../docs/v2-api.md")
+	all := scripts(t, "../../docs/etcd/v2-api.md")
 	if len(all) < 12 {
 		t.Fatalf("found %d scripts", len(all))
 	}

@@ -17,8 +17,8 @@ func TestTestedGo_IsTheSameEverywhere(t *testing.T) {
 	for name, want := range map[string]string{
 		"README.md":               fmt.Sprintf("only Go 1.%d,", minor),
 		"README.zh-CN.md":         fmt.Sprintf("Go 1.%d（", minor),
-		"docs/applications.md":    fmt.Sprintf("Go 1.%d,", minor),
-		"docs/install.md":         fmt.Sprintf("tested with Go 1.%d.%d,", minor, patch),
+		"docs/guides/go.md":       fmt.Sprintf("Go 1.%d,", minor),
+		"docs/guides/install.md":  fmt.Sprintf("tested with Go 1.%d.%d,", minor, patch),
 		"wal/diskthread_linux.go": fmt.Sprintf(" && !go1.%d\n", minor+1),
 		"wal/diskthread_other.go": fmt.Sprintf(" || go1.%d\n", minor+1),
 	} {

@@ -5,7 +5,6 @@ package docs
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,15 +21,18 @@ import (
 )
 
 // guides are the pages whose commands all run, on kvorum dev and with TLS and users.
-var guides = []string{"applications.md", "services.md", "configuration.md", "locks.md", "queues.md", "proxy.md", "consul.md"}
+var guides = []string{
+	"guides/languages.md", "guides/go.md", "guides/services.md", "guides/configuration.md", "guides/locks.md",
+	"guides/queues.md", "guides/proxy.md", "guides/consul.md", "reference/retries.md",
+}
 
 const (
 	devCommand    = "kvorum dev &"
 	securityTitle = "Add security"
 )
 
-// TestGuides follows each guide twice, and compares what its commands print. The first reader runs kvorum dev, and skips
-// the section on security. The second has a secured cluster, and begins with that section, whose grants must suffice.
+// TestGuides follows each guide twice, and compares what its commands print. The first reader runs kvorum dev, and the
+// commands as printed. The second has a secured cluster, and first creates the guide's users, whose grants must suffice.
 func TestGuides(t *testing.T) {
 	testenv.Full(t)
 	for _, program := range []string{"curl", "dig", "nginx", "python3"} {
@@ -39,10 +41,10 @@ func TestGuides(t *testing.T) {
 		}
 	}
 	for _, name := range guides {
-		t.Run(name, func(t *testing.T) {
+		t.Run(filepath.Base(name), func(t *testing.T) {
 			t.Parallel()
 			text := read(t, "../../docs/"+name)
-			security, rest := cutSection(t, text, securityTitle)
+			security, rest := cutSecurity(t, name, text)
 			ran := []string{devCommand}
 			followOn := func(newReader func(*testing.T) *reader, text string) func(*testing.T) {
 				return func(t *testing.T) {
@@ -65,44 +67,67 @@ func TestGuides(t *testing.T) {
 	}
 }
 
-func TestGuides_BeginOnDevAndThenAddSecurity(t *testing.T) {
+// cutSecurity returns the steps that create the users of a guide, and the guide without them. Most guides leave that to the
+// guide for teams, and have their users in testdata/grants.md.
+func cutSecurity(t *testing.T, name, text string) (security, rest string) {
+	t.Helper()
+	if strings.Contains(text, "\n## "+securityTitle+"\n") {
+		return cutSection(t, text, securityTitle)
+	}
+	security, _ = cutSection(t, read(t, "testdata/grants.md"), name)
+	return security, text
+}
+
+func TestGuides_BeginOnDev(t *testing.T) {
 	for _, name := range guides {
-		text := read(t, "../../docs/"+name)
-		if first := commands(text)[0]; first != devCommand {
+		first := commands(read(t, "../../docs/"+name))[0]
+		if first != devCommand {
 			t.Errorf("%s begins with %q", name, first)
-		}
-		_, rest, _ := strings.Cut(text, "\n## "+securityTitle+"\n")
-		if !strings.Contains(rest, "\n## What can go wrong\n") {
-			t.Errorf("%s needs the section %q, and after it %q", name, securityTitle, "What can go wrong")
 		}
 	}
 }
 
-// newDevReader returns a reader who has started kvorum dev.
+// newDevReader returns a reader who has started kvorum dev, and has set none of kvorum's variables. The reader has a private
+// network, so commands run with their printed and default addresses.
 func newDevReader(t *testing.T) *reader {
 	t.Helper()
 	r := newShell(t, "bash")
-	addr, number := devAddress(t)
-	r.clientEnv = append(r.clientEnv, "KVORUM_ENDPOINTS="+addr, "TMPDIR="+r.dir)
+	r.enterNetwork = privateNetwork(t)
+	r.clientEnv = slices.DeleteFunc(append(r.clientEnv, "TMPDIR="+r.dir), func(variable string) bool {
+		return strings.HasPrefix(variable, "KVORUM_") || strings.HasPrefix(variable, "ETCD")
+	})
 	r.env = r.clientEnv
-	r.here = r.guidePlaces(t, "localhost:2379", addr)
-	r.start(t, r.env, fmt.Sprint("kvorum dev --port ", number))
+	r.here = r.guidePlaces(t)
+	r.start(t, r.env, strings.TrimSuffix(devCommand, " &"))
 	r.expect(t, r.env, step{command: "kvorum status", prints: "healthy"}, true)
 	return r
 }
 
-// devAddress reserves the ports of kvorum dev, which derives that for members from that for clients.
-func devAddress(t *testing.T) (addr string, number int) {
+// privateNetwork creates a network namespace with only a loopback interface. It returns the beginning of a command line that
+// runs a program there.
+func privateNetwork(t *testing.T) []string {
 	t.Helper()
-	for range 100 {
-		addr = port.Free(t)
-		number = int(netip.MustParseAddrPort(addr).Port())
-		if peer := number + 10001; peer < 1<<15 && port.Take(t, fmt.Sprint("127.0.0.1:", peer)) { // below the ephemeral range
-			return addr, number
-		}
+	create, enter := []string{"--net"}, []string{"nsenter", "--net"}
+	if os.Geteuid() != 0 {
+		create = append(create, "--map-current-user", "--keep-caps")
+		enter = append(enter, "--user", "--preserve-credentials")
 	}
-	t.Fatal("found no free pair of ports")
-	return "", 0
+	unshare := func(script string) *exec.Cmd {
+		return exec.Command("unshare", append(slices.Clone(create), "sh", "-c", "ip link set lo up && "+script)...)
+	}
+	out, err := unshare("true").CombinedOutput()
+	if err != nil {
+		testenv.Missing(t, "cannot create a network namespace: %v: %s", err, out)
+	}
+
+	holder := unshare("touch ready && exec sleep infinity")
+	holder.Dir = t.TempDir()
+	child := launch.Start(t, holder)
+	wait.For(t, "the network namespace", func() bool {
+		_, err := os.Stat(filepath.Join(holder.Dir, "ready"))
+		return err == nil
+	})
+	return append(enter, fmt.Sprint("--target=", child.Process.Pid))
 }
 
 // newSecuredReader returns a reader whose server requires a user. Its working directory contains ca.crt.
@@ -110,9 +135,13 @@ func newSecuredReader(t *testing.T) *reader {
 	t.Helper()
 	r := newReader(t, "bash")
 	r.run(t, "kvorum user add root && kvorum auth enable && cp /var/lib/kvorum/m1/tls/ca.crt .")
-	member := r.server.ClientAddr
+	number := func() string { return strings.TrimPrefix(port.Free(t), "127.0.0.1:") }
+	member, balancer, dns := r.server.ClientAddr, port.Free(t), number()
 	r.here = r.guidePlaces(t, "localhost:2379", "https://"+member,
-		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member)
+		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member, "127.0.0.1:23790", port.Free(t),
+		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
+		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
+		"-m http.server", "-m http.server --bind 127.0.0.1", ":PASSWORD", ":secret")
 	return r
 }
 
@@ -128,17 +157,12 @@ func newSecuredClient(t *testing.T) *reader {
 	return r
 }
 
-// guidePlaces maps the ports, paths and passwords of the guides to those of the test, after some pairs for the server.
-func (r *reader) guidePlaces(t *testing.T, server ...string) *strings.Replacer {
+// guidePlaces maps the paths of the guides to those of the test and shortens their one long wait, after some other pairs.
+func (r *reader) guidePlaces(t *testing.T, pairs ...string) *strings.Replacer {
 	t.Helper()
 	r.write(t, "usr/local/bin/report", "#!/bin/sh\n") // stands for the reader's own program
-	number := func() string { return strings.TrimPrefix(port.Free(t), "127.0.0.1:") }
-	balancer, dns := port.Free(t), number()
-	return strings.NewReplacer(append(server, "127.0.0.1:23790", port.Free(t),
-		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
-		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
-		"-m http.server", "-m http.server --bind 127.0.0.1", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
-		":PASSWORD", ":secret", "--min-hold 1m", "--min-hold 1s")...)
+	return strings.NewReplacer(append(pairs,
+		"/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/", "--min-hold 1m", "--min-hold 1s")...)
 }
 
 // runGo runs a command of the Go tool with the caller's caches, and without a time limit. This source is the checkout.

@@ -34,18 +34,18 @@ func entries(sections []helpSection, title string) []helpEntry {
 	return nil
 }
 
-// TestCommandReference compares docs/commands.md with the help of the program.
+// TestCommandReference compares docs/reference/commands.md with the help of the program.
 func TestCommandReference(t *testing.T) {
 	var tables []string
 	for _, group := range help(t, "help --all") {
 		tables = append(tables, section(group.title, commandRows(t, "", group.entries), "command", "description"))
 	}
-	checkGenerated(t, "../../docs/commands.md", "commands", strings.Join(tables, "\n"))
+	checkGenerated(t, "../../docs/reference/commands.md", "commands", strings.Join(tables, "\n"))
 
-	_, codes, _ := strings.Cut(read(t, "../../docs/commands.md"), "## Exit codes")
+	_, codes, _ := strings.Cut(read(t, "../../docs/reference/commands.md"), "## Exit codes")
 	for _, code := range entries(help(t, "options"), "Exit codes") {
 		if !strings.Contains(codes, "\n| "+code.name+" | ") {
-			t.Errorf("docs/commands.md does not describe the exit code %s", code.name)
+			t.Errorf("docs/reference/commands.md does not describe the exit code %s", code.name)
 		}
 	}
 }

@@ -16,11 +16,21 @@ var (
 	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
+// anchors returns the headings of a document, as links name them.
+func anchors(text string) map[string]bool {
+	all := map[string]bool{}
+	for _, m := range heading.FindAllStringSubmatch(text, -1) {
+		title := dropped.ReplaceAllString(strings.ToLower(m[1]), "")
+		all[strings.ReplaceAll(title, " ", "-")] = true
+	}
+	return all
+}
+
 // TestLinks follows the links between all documents, to files and to headings. Package tools/release checks those of
 // the installed documents.
 func TestLinks(t *testing.T) {
 	source := os.DirFS("../..")
-	headings := map[string]map[string]bool{} // of each document, as links name them
+	headings := map[string]map[string]bool{} // of each document
 	texts := map[string]string{}
 	err := fs.WalkDir(source, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -33,11 +43,7 @@ func TestLinks(t *testing.T) {
 			return nil
 		}
 		text, err := fs.ReadFile(source, name)
-		texts[name], headings[name] = string(text), map[string]bool{}
-		for _, m := range heading.FindAllStringSubmatch(texts[name], -1) {
-			title := dropped.ReplaceAllString(strings.ToLower(m[1]), "")
-			headings[name][strings.ReplaceAll(title, " ", "-")] = true
-		}
+		texts[name], headings[name] = string(text), anchors(string(text))
 		return err
 	})
 	if err != nil || len(texts) < 20 {

@@ -33,7 +33,7 @@ var (
 	exported     = regexp.MustCompile(`(?m)^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)$`)
 )
 
-// TestMetricReference compares docs/metrics.md with the registrations in the source. A running server would not show
+// TestMetricReference compares docs/reference/metrics.md with the registrations in the source. A running server would not show
 // metrics that have no samples yet; it only confirms that no registration was missed.
 func TestMetricReference(t *testing.T) {
 	var own, etcd, proxy strings.Builder
@@ -57,7 +57,7 @@ func TestMetricReference(t *testing.T) {
 		fmt.Fprintf(rows, "| `%s` | %s | %s |\n", m.name, m.kind, cell(m.help))
 	}
 	columns := []string{"metric", "type", "description"}
-	checkGenerated(t, "../../docs/metrics.md", "metrics", strings.Join([]string{
+	checkGenerated(t, "../../docs/reference/metrics.md", "metrics", strings.Join([]string{
 		section("kvorum's own metrics", own.String(), columns...),
 		section("Metrics with etcd's names", etcd.String(), columns...),
 		section("Metrics of the proxy", proxy.String(), columns...),

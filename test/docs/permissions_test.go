@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
-// taskCommands perform the tasks in the table of permissions in docs/users.md. $N differs from user to user.
+// taskCommands perform the tasks in the table of permissions in docs/reference/users.md. $N differs from user to user.
 var taskCommands = map[string][]string{
 	"read, watch, export or sync keys": {
 		"kvorum get /config/port", "kvorum export /config/", "kvorum sync /config/ files$N --once",
@@ -26,7 +26,7 @@ var taskCommands = map[string][]string{
 		until kvorum machines | grep "m$N .*current"; do ! grep -i permission log$N || exit; done`},
 	"list machines":       {"until kvorum machines >list || exit; ! grep behind list; do :; done; grep current list"},
 	"apply with `--wait`": {`echo "a: $N" | kvorum apply - /config/ --wait`},
-	"record or roll back a [release](configuration.md)": {
+	"record or roll back a [release](../guides/configuration.md)": {
 		`echo "a: $N" | kvorum apply - /config/ --message why`, "kvorum release rollback /config/",
 	},
 	"register or drain an instance": {
@@ -57,7 +57,7 @@ var (
 // TestPermissions checks that each row of the table permits its task, and that no permission in it can be omitted.
 func TestPermissions(t *testing.T) {
 	testenv.Full(t)
-	section, _ := cutSection(t, read(t, "../../docs/users.md"), "Permissions")
+	section, _ := cutSection(t, read(t, "../../docs/reference/users.md"), "Permissions")
 	rows := permissionRow.FindAllStringSubmatch(section, -1)
 	if len(rows) != len(taskCommands) {
 		t.Fatalf("the table has %d rows, and the test %d", len(rows), len(taskCommands))

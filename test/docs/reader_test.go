@@ -72,6 +72,8 @@ type reader struct {
 	env       []string          // of the shell: at first that of root on the server's machine
 	clientEnv []string          // of a machine on which nothing is configured
 	here      *strings.Replacer // from the places and numbers in the documents to those of the test
+
+	enterNetwork []string // precedes each command if the reader has a private network, in which any address is safe
 }
 
 // newShell returns a reader who has installed the programs, but has no server yet.
@@ -167,9 +169,11 @@ func (r *reader) start(t *testing.T, env []string, text string) *launch.Child {
 
 func (r *reader) command(ctx context.Context, env []string, text string) *exec.Cmd {
 	text = r.here.Replace(text)
-	cmd := exec.CommandContext(ctx, r.shell, "-c", text)
+	line := append(slices.Clone(r.enterNetwork), r.shell, "-c", text)
+	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
 	cmd.Dir, cmd.Env = r.work, env
-	if address := foreignAddress(text); address != "" {
+	address := foreignAddress(text)
+	if address != "" && r.enterNetwork == nil {
 		cmd.Err = fmt.Errorf("%s does not belong to the test: let reader.here replace it", address) // the command never starts
 	}
 	return cmd

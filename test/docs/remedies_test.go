@@ -27,14 +27,14 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	if title == nil {
 		t.Fatalf("restore-prefix names no section: %v", err)
 	}
-	_, section, _ := strings.Cut(read(t, "../../docs/backup.md"), "# "+title[1]+"\n")
+	_, section, _ := strings.Cut(read(t, "../../docs/guides/backup.md"), "# "+title[1]+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	r.follow(t, steps(section))
 	r.expect(t, r.env, step{command: "kvorum get --prefix /", prints: "/config/colour blue /other 1"}, false)
 	r.run(t, `test -z "$(kvorum get /config/added)"`)
 
 	// A reader without a password gives the temporary server one, which the cluster does not get.
-	_, remedy, _ := strings.Cut(read(t, "../../docs/backup.md"), "# If you have no password\n")
+	_, remedy, _ := strings.Cut(read(t, "../../docs/guides/backup.md"), "# If you have no password\n")
 	reset := steps(remedy)[0].command
 	r.run(t, `KVORUM_PASSWORD=$(`+reset+`) kvorum --endpoints http://127.0.0.1:23791 export /config/ && kvorum get /other`)
 

@@ -34,10 +34,10 @@ func describedRoutes(t *testing.T) (all []describedRoute) {
 	return all
 }
 
-// TestRouteReference compares the list of routes in docs/api.md with docs/openapi.yaml. The consistency of the routes is
+// TestRouteReference compares the list of routes in docs/reference/api.md with docs/openapi.yaml. The consistency of the routes is
 // tested by TestCutOffMember_RoutesFailOrAreMarked in test/scenarios.
 func TestRouteReference(t *testing.T) {
-	const page = "../../docs/api.md"
+	const page = "../../docs/reference/api.md"
 	rows := map[string]string{} // by tag
 	for _, r := range describedRoutes(t) {
 		var parameters, permissions []string
@@ -52,7 +52,7 @@ func TestRouteReference(t *testing.T) {
 			permissions = append(permissions, permissionCell(p))
 		}
 		if !strings.Contains(read(t, page), "\n| "+r.Consistency+" | ") {
-			t.Errorf("docs/api.md does not explain the consistency %q", r.Consistency)
+			t.Errorf("docs/reference/api.md does not explain the consistency %q", r.Consistency)
 		}
 		rows[r.Tags[0]] += fmt.Sprintf("| `%s %s` | %s | %s | %s | %s |\n", r.method, r.path, cell(r.Summary),
 			strings.Join(parameters, ", "), strings.Join(permissions, ", "), r.Consistency)

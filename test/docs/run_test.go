@@ -5,7 +5,6 @@ package docs
 import (
 	"bytes"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,18 +16,15 @@ import (
 // own finds kvorum's commands, also behind sudo or within other commands.
 var own = regexp.MustCompile(`(?:^|&& |-- |sudo |\()(kvorum|etcdctl|etcdutl)((?: "[^"]*"| '[^']*'| [^&|<>)\s'"]+)+)`)
 
-// TestCommands_Run runs the commands in README.md and docs/*.md, those of each document in their order, on one server.
+// TestCommands_Run runs the commands in README.md and the manual, those of each document in their order, on one server.
 func TestCommands_Run(t *testing.T) {
 	testenv.Full(t)
-	documents, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	r := newReader(t, "bash")
 	r.addExampleData(t)
 	used := make([]bool, len(notRun))
-	for _, document := range append(documents, "../../README.md") {
-		if name := filepath.Base(document); name == "v2-api.md" || name == "concepts.md" || slices.Contains(guides, name) {
+	for _, document := range append(manualPages(t), "../../PUBLISHING.md", "../../README.md") {
+		name := strings.TrimPrefix(document, "../../docs/")
+		if name == "etcd/v2-api.md" || name == "guides/concepts.md" || slices.Contains(guides, name) {
 			continue // TestCurl, TestTutorial and TestGuides compare what their commands print
 		}
 		text := read(t, document)

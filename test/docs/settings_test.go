@@ -17,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "write the generated parts of the documents")
 
-// TestSettings compares docs/settings.md with the table in package config, in the groups of the server's help.
+// TestSettings compares docs/reference/settings.md with the table in package config, in the groups of the server's help.
 func TestSettings(t *testing.T) {
 	flags := map[string]config.Flag{}
 	for _, f := range config.Flags() {
@@ -45,8 +45,8 @@ func TestSettings(t *testing.T) {
 	if len(flags) > 0 {
 		t.Errorf("settings in no group of the help: %v", slices.Sorted(maps.Keys(flags)))
 	}
-	checkGenerated(t, "../../docs/settings.md", "settings", strings.Join(tables, "\n"))
-	checkGenerated(t, "../../docs/settings.md", "without effect", "- `"+strings.Join(inert, "`\n- `")+"`\n")
+	checkGenerated(t, "../../docs/reference/settings.md", "settings", strings.Join(tables, "\n"))
+	checkGenerated(t, "../../docs/reference/settings.md", "without effect", "- `"+strings.Join(inert, "`\n- `")+"`\n")
 }
 
 // TestSettings_Deprecated does the same for the flags that etcd has renamed or removed, which only the schema lists.
@@ -82,11 +82,11 @@ func TestSettings_Deprecated(t *testing.T) {
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		fmt.Fprintf(&removed, "| %s | %s |\n", strings.Join(byReason[reason], ", "), cell(reason))
 	}
-	checkGenerated(t, "../../docs/settings.md", "aliases", table(aliases.String(), "alias", "sets"))
-	checkGenerated(t, "../../docs/settings.md", "removed", table(removed.String(), "flags", "note"))
+	checkGenerated(t, "../../docs/reference/settings.md", "aliases", table(aliases.String(), "alias", "sets"))
+	checkGenerated(t, "../../docs/reference/settings.md", "removed", table(removed.String(), "flags", "note"))
 }
 
-// TestErrors compares the errors in docs/errors.md with those that clients can receive.
+// TestErrors compares the errors in docs/reference/errors.md with those that clients can receive.
 func TestErrors(t *testing.T) {
 	names := map[fault.Code]string{
 		fault.Canceled: "Canceled", fault.Unknown: "Unknown", fault.InvalidArgument: "InvalidArgument", fault.DeadlineExceeded: "DeadlineExceeded",
@@ -103,7 +103,7 @@ func TestErrors(t *testing.T) {
 	for _, code := range slices.Sorted(maps.Keys(texts)) {
 		fmt.Fprintf(&table, "| %d | %s | %s |\n", code, cmp.Or(names[code], "?"), strings.Join(texts[code], "<br>"))
 	}
-	checkGenerated(t, "../../docs/errors.md", "errors", table.String())
+	checkGenerated(t, "../../docs/reference/errors.md", "errors", table.String())
 }
 
 // cell returns text for a cell of a Markdown table.

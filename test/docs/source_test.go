@@ -67,7 +67,7 @@ func TestLabels_HaveOneOwner(t *testing.T) {
 			}
 		}
 	}
-	if len(owners) < 30 || owners["G"] != "docs/reliability.md" {
+	if len(owners) < 30 || owners["G"] != "docs/guides/reliability.md" {
 		t.Errorf("found only the prefixes %v", owners)
 	}
 }

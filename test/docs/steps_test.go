@@ -2,6 +2,7 @@ package docs
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -30,6 +31,20 @@ func read(t *testing.T, document string) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+// manualPages returns the paths of the manual's index and pages.
+func manualPages(t *testing.T) []string {
+	t.Helper()
+	all := []string{"../../docs/README.md"}
+	for _, part := range []string{"guides", "reference", "etcd"} {
+		pages, err := filepath.Glob("../../docs/" + part + "/*.md")
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("found no pages in docs/%s: %v", part, err)
+		}
+		all = append(all, pages...)
+	}
+	return all
 }
 
 // steps returns the steps of a document in their order. Commands are in blocks of the languages console, sh and crontab,

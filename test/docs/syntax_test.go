@@ -16,12 +16,8 @@ import (
 
 // TestCommands_Exist checks the subcommands and flags of each kvorum command in the manual, also in prose and tables.
 func TestCommands_Exist(t *testing.T) {
-	documents, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	c, checked := syntaxChecker{process.Binary(t), map[string]string{}}, 0
-	for _, document := range append(documents, "../../README.md", "../../CHANGELOG.md") {
+	for _, document := range append(manualPages(t), "../../PUBLISHING.md", "../../README.md", "../../CHANGELOG.md") {
 		for _, s := range steps(read(t, document)) {
 			for _, m := range own.FindAllStringSubmatch(s.command, -1) {
 				if m[1] != "kvorum" {
@@ -55,13 +51,9 @@ var notOurs = []string{
 // TestProse_NamesExistingFlagsAndCommands checks the quotations that omit the program's name: a flag such as `--wait` must
 // belong to some command, and a command such as `release abort` or `sync --report` must exist with its flags.
 func TestProse_NamesExistingFlagsAndCommands(t *testing.T) {
-	documents, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	c, checked := syntaxChecker{process.Binary(t), map[string]string{}}, 0
 	names := c.names(t)
-	for _, document := range append(documents, "../../README.md", "../../README.zh-CN.md", "../../SECURITY.md") {
+	for _, document := range append(manualPages(t), "../../PUBLISHING.md", "../../README.md", "../../README.zh-CN.md", "../../SECURITY.md") {
 		for _, m := range blockOrSpan.FindAllStringSubmatch(read(t, document), -1) {
 			quotation := oneLine(m[3])
 			isOurs, err := c.checkQuotation(names, quotation)

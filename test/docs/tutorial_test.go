@@ -17,14 +17,14 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// TestTutorial runs the scripts of docs/concepts.md in order on an empty store, and compares what they print.
+// TestTutorial runs the scripts of docs/guides/concepts.md in order on an empty store, and compares what they print.
 func TestTutorial(t *testing.T) {
 	server := process.Start(t, process.Options{})
 	bin := t.TempDir()
 	if err := os.Symlink(process.Binary(t), filepath.Join(bin, "kvorum")); err != nil {
 		t.Fatal(err)
 	}
-	all := scripts(t, "../../docs/concepts.md")
+	all := scripts(t, "../../docs/guides/concepts.md")
 	if len(all) < 6 {
 		t.Fatalf("found %d scripts", len(all))
 	}

@@ -44,7 +44,7 @@ func delayMax() time.Duration {
 }
 
 // heldBytesMax is the memory that gRPC clients may legitimately make a server
-// hold: see docs/limits.md.
+// hold: see docs/reference/limits.md.
 func heldBytesMax(t *testing.T) int {
 	info, err := os.ReadFile("/proc/meminfo")
 	if err != nil {

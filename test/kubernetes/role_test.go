@@ -17,7 +17,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// TestKubeAPIServer_CompactsWithTheDocumentedRole runs the commands in docs/users.md.
+// TestKubeAPIServer_CompactsWithTheDocumentedRole runs the commands in docs/reference/users.md.
 func TestKubeAPIServer_CompactsWithTheDocumentedRole(t *testing.T) {
 	testenv.Campaign(t)
 	ca, url := authority.New(t, "etcd"), "https://"+port.Free(t)
@@ -36,7 +36,7 @@ func TestKubeAPIServer_CompactsWithTheDocumentedRole(t *testing.T) {
 		_, err := kvorum("user add root --no-password")
 		return err == nil
 	})
-	manual, err := os.ReadFile("../../docs/users.md")
+	manual, err := os.ReadFile("../../docs/reference/users.md")
 	if err != nil {
 		t.Fatal(err)
 	}

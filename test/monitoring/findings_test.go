@@ -96,7 +96,7 @@ func TestAlerts_CoverTheUrgentFindings(t *testing.T) {
 	findings := findingsInSource(t)
 	for id, urgent := range findings {
 		if urgent && covered[id] == "" {
-			t.Errorf("%s may be urgent: add it to the findings of an alert, or give the reason in docs/monitoring-reference.md", id)
+			t.Errorf("%s may be urgent: add it to the findings of an alert, or give the reason in docs/reference/health.md", id)
 		}
 	}
 	for id, where := range covered {

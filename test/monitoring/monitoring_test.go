@@ -32,8 +32,8 @@ import (
 const (
 	dashboardFile = "../../deploy/monitoring/dashboard.json"
 	alertsFile    = "../../deploy/monitoring/alerts.yaml"
-	guideFile     = "../../docs/monitoring.md"
-	referenceFile = "../../docs/monitoring-reference.md"
+	guideFile     = "../../docs/guides/monitoring.md"
+	referenceFile = "../../docs/reference/health.md"
 )
 
 var promQL = parser.NewParser(parser.Options{})
@@ -223,14 +223,14 @@ func TestAlerts_HaveRemedies(t *testing.T) {
 	}
 	for _, r := range rules(t) {
 		page, anchor, _ := strings.Cut(r.Annotations["runbook_url"], "#")
-		if page != "file:///usr/share/doc/kvorum/docs/monitoring.md" || !headings[anchor] {
+		if page != "file:///usr/share/doc/kvorum/docs/guides/monitoring.md" || !headings[anchor] {
 			t.Errorf("%s links to %s#%s, which does not exist", r.Alert, page, anchor)
 		}
 		if r.Annotations["summary"] == "" || r.Annotations["description"] == "" || r.Labels["severity"] == "" {
 			t.Errorf("%s has no summary, description or severity", r.Alert)
 		}
 		if !strings.Contains(string(reference), "`"+r.Alert+"`") {
-			t.Errorf("docs/monitoring-reference.md does not describe %s", r.Alert)
+			t.Errorf("docs/reference/health.md does not describe %s", r.Alert)
 		}
 	}
 }

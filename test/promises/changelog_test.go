@@ -20,6 +20,13 @@ type upgradeNote struct {
 	situation string // the first cell of a row, or the whole of any other line
 }
 
+var linkTarget = regexp.MustCompile(`\]\([^)]*\)`)
+
+// newUpgradeNote omits the targets of links, so that a note stays the same when a page of the manual moves.
+func newUpgradeNote(version, situation string) upgradeNote {
+	return upgradeNote{version, linkTarget.ReplaceAllString(situation, "]")}
+}
+
 var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
 
 // upgradeNotes returns a note for each version that the heading of a line names. "any version" stands for the last release.
@@ -36,7 +43,7 @@ func upgradeNotes(changelog []string) (notes []upgradeNote) {
 		case line != "| if you | do this |" && line != "|---|---|":
 			situation, _, _ := strings.Cut(strings.TrimPrefix(line, "| "), " | ")
 			for _, version := range versions {
-				notes = append(notes, upgradeNote{version, situation})
+				notes = append(notes, newUpgradeNote(version, situation))
 			}
 		}
 	}
@@ -52,7 +59,7 @@ func TestChangelog_ExcusesNoBreak(t *testing.T) {
 		for _, line := range readLines(t, filepath.Join("testdata", e.name+".sh")) {
 			if situation, ok := strings.CutPrefix(line, "# if you: "); ok {
 				for _, version := range e.versions {
-					permitted = append(permitted, upgradeNote{version, situation})
+					permitted = append(permitted, newUpgradeNote(version, situation))
 				}
 				break // a script shows one situation
 			}

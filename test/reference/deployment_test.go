@@ -81,7 +81,7 @@ func newDeployment(t *testing.T, timing timing, program string) *deployment {
 	return d
 }
 
-// deploy follows docs/cluster-setup.md and docs/sharing.md. The members run the latest release, and everything else runs
+// deploy follows docs/guides/cluster-setup.md and docs/guides/teams.md. The members run the latest release, and everything else runs
 // this source.
 func deploy(t *testing.T, timing timing) *deployment {
 	d := newDeployment(t, timing, program.Build(t, program.Last().Commit))

@@ -14,7 +14,7 @@ import (
 func (d *deployment) outliveTokens() { d.monitor.outlive(d.timing.token) }
 func (d *deployment) outliveLeases() { d.monitor.outlive(d.timing.lease) }
 
-// upgrade follows docs/upgrade.md, and holds the data format.
+// upgrade follows docs/guides/upgrade.md, and holds the data format.
 func (d *deployment) upgrade() {
 	atOneMember := *d.operator
 	atOneMember.endpoints = atOneMember.endpoints[:1]
@@ -62,7 +62,7 @@ func (d *deployment) tightenQuotas() {
 	}
 }
 
-// rotateCA follows docs/tls.md.
+// rotateCA follows docs/guides/tls.md.
 func (d *deployment) rotateCA() {
 	d.beginRotation()
 	d.root.run("cert rotate --finish --data-dir %s", d.members[0].dataDir)

@@ -118,7 +118,7 @@ func (y *years) issueCertificate(validity time.Duration) {
 	}
 }
 
-// renewCertificate follows docs/tls.md when doctor warns. The members restart after the former certificate has expired,
+// renewCertificate follows docs/guides/tls.md when doctor warns. The members restart after the former certificate has expired,
 // because only a new connection shows which one a client uses.
 func (y *years) renewCertificate() {
 	y.operator.retry("a warning of doctor", func(context.Context) error {
@@ -133,7 +133,7 @@ func (y *years) renewCertificate() {
 	y.restartMembers()
 }
 
-// rotateWithClients follows docs/tls.md, including the steps for clients with certificates.
+// rotateWithClients follows docs/guides/tls.md, including the steps for clients with certificates.
 func (y *years) rotateWithClients() {
 	y.beginRotation()
 	y.issueCertificate(365 * 24 * time.Hour)
@@ -160,7 +160,7 @@ func (y *years) addMachine() *member {
 	return m
 }
 
-// replaceOldest kills the oldest member, and replaces it as docs/members.md describes, except in the clients' endpoints.
+// replaceOldest kills the oldest member, and replaces it as docs/guides/members.md describes, except in the clients' endpoints.
 func (y *years) replaceOldest() (successor *member) {
 	dead := y.members[0]
 	dead.process.Kill()
@@ -208,7 +208,7 @@ func (y *years) forgetFounder() {
 	y.founder.process.Kill()
 }
 
-// restoreElsewhere loses all machines, and with them the CA. It follows docs/backup.md on new ones.
+// restoreElsewhere loses all machines, and with them the CA. It follows docs/guides/backup.md on new ones.
 func (y *years) restoreElsewhere() {
 	saved := make([]int, len(y.fleets))
 	for i, f := range y.fleets {

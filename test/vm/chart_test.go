@@ -192,7 +192,7 @@ func (r *release) restore(t *testing.T) {
 	deletion, err := r.client.Delete(t.Context(), "/", clientv3.WithPrefix())
 	must(t, err)
 
-	page, err := os.ReadFile("../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../docs/guides/kubernetes.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## Restore a backup\n")
 	section, _, _ = strings.Cut(strings.ReplaceAll(section, "\n   ", "\n"), "\n## ")

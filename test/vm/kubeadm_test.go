@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The steps of docs/replace-etcd.md for a static pod.
+// The steps of docs/etcd/replace-etcd.md for a static pod.
 const (
 	manifest = "/etc/kubernetes/manifests/etcd.yaml"
 

@@ -300,7 +300,7 @@ func exhaustQuota(w *world, prefix string, length time.Duration) {
 	}
 }
 
-// replaceMember removes a member as docs/members.md describes, and lets its machine join again.
+// replaceMember removes a member as docs/guides/members.md describes, and lets its machine join again.
 func replaceMember(w *world, target string, _ time.Duration) {
 	m := w.machines[target]
 	defer m.stop((*process).terminate)()

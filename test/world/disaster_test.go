@@ -59,7 +59,7 @@ func damage(w *world, target string, length time.Duration) {
 	time.Sleep(length)
 }
 
-// restoreBackup replaces the cluster with an earlier state, as docs/backup.md describes. The first member gets that state,
+// restoreBackup replaces the cluster with an earlier state, as docs/guides/backup.md describes. The first member gets that state,
 // and the others join it. Plain watches need the bump of the revision, so only a fleet is restored without it.
 func restoreBackup(w *world, target string, length time.Duration) {
 	first, bump := w.machines[memberNames[0]], uint64(1e9)

@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
-// A guarantee has its number in docs/reliability.md.
+// A guarantee has its number in docs/guides/reliability.md.
 type guarantee int
 
 const (

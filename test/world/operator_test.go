@@ -91,7 +91,7 @@ func (w *world) insist(input, format string, args ...any) {
 // stepTimeMax outlasts all faults that a step may have to wait for.
 const stepTimeMax = 3 * time.Hour
 
-// provision sets up two teams as docs/sharing.md describes, and the first releases of the folder and its subfolder.
+// provision sets up two teams as docs/guides/teams.md describes, and the first releases of the folder and its subfolder.
 func (w *world) provision() {
 	setUp := func(format string, args ...any) { w.insist("", format, args...) }
 	if w.has(withPasswords) {

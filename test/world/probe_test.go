@@ -18,7 +18,7 @@ const (
 	proxyProbeName  = "proxy-probe"
 )
 
-// The times that docs/reliability.md promises for a single fault.
+// The times that docs/guides/reliability.md promises for a single fault.
 const (
 	failoverTime = 3 * time.Second                     // from the start of a put until a watcher receives it
 	removalTime  = services.DefaultTTL + 3*time.Second // from the death of an instance until nobody resolves it
@@ -32,7 +32,7 @@ func (w *world) leeway() time.Duration {
 	return 2 * time.Second
 }
 
-// watchFailoverTime allows an idle watch in a large fleet the five seconds of docs/scale.md to leave its member, instead of one.
+// watchFailoverTime allows an idle watch in a large fleet the five seconds of docs/reference/scale.md to leave its member, instead of one.
 func (w *world) watchFailoverTime() time.Duration {
 	if w.Limits[knob.PacedClients.Name] > 0 {
 		return failoverTime + 4*time.Second

@@ -22,7 +22,7 @@ const (
 	standbyDistance = 50 * time.Millisecond
 )
 
-// cutOver moves the deployment to a distant standby, as docs/migration.md describes. The target says whether the promotion
+// cutOver moves the deployment to a distant standby, as docs/etcd/migration.md describes. The target says whether the promotion
 // is "orderly" or "forced". The members then follow that cluster with empty disks, and an orderly cutover leads back.
 func cutOver(w *world, target string, length time.Duration) {
 	standby, migrator, straggler := w.machines[standbyName], w.machines[migratorName], w.machines[stragglerName]

@@ -19,7 +19,7 @@ func TestFormats_AreComplete(t *testing.T) {
 
 // These files cannot derive their lists from the table.
 func TestFormats_AreListedInTheConsoleAndTheManual(t *testing.T) {
-	for _, file := range []string{"console/src/pages/folder.jsx", "docs/api.md", "docs/file-formats.md", "docs/openapi.yaml"} {
+	for _, file := range []string{"console/src/pages/folder.jsx", "docs/reference/api.md", "docs/reference/file-formats.md", "docs/openapi.yaml"} {
 		text, err := os.ReadFile("../../../" + file)
 		if err != nil {
 			t.Fatal(err)

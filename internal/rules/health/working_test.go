@@ -331,7 +331,7 @@ func TestRejected_MatchesThePeerProtocol(t *testing.T) {
 
 // Scripts match on IDs, so every finding has one, and the manual lists it.
 func TestFindings_HaveDocumentedIDs(t *testing.T) {
-	manual, err := os.ReadFile("../../../docs/monitoring-reference.md")
+	manual, err := os.ReadFile("../../../docs/reference/health.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -368,7 +368,7 @@ func TestFindings_HaveDocumentedIDs(t *testing.T) {
 				t.Errorf("%v: the finding has no ID", positions.Position(n.Pos()))
 			} else if id, ok := fields["ID"].(*ast.BasicLit); ok &&
 				!strings.Contains(string(manual), "`"+strings.Trim(id.Value, `"`)+"`") {
-				t.Errorf("docs/monitoring-reference.md does not list %s", id.Value)
+				t.Errorf("docs/reference/health.md does not list %s", id.Value)
 			}
 			return true
 		})
