@@ -1,4 +1,4 @@
-# Three members of kvorum. docs/guides/kubernetes.md says how to start, scale and repair them.
+# Three members of kvorum. docs/reference/kubernetes.md says how to start, scale and repair them.
 #
 # They need a secret with the authority of the cluster:
 #   kvorum cert authority

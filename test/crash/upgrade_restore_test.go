@@ -39,7 +39,7 @@ func (c *cluster) saveSnapshot() (file string) {
 }
 
 // A new snapshot takes a cluster back to an earlier version with all writes. The members of a mixed cluster agree if the
-// earliest version runs all restores. docs/guides/upgrade.md describes both.
+// earliest version runs all restores. docs/reference/versions.md describes both.
 func TestRollback_RestoresANewSnapshot(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

@@ -79,3 +79,13 @@ func TestReadme_TranslationHasTheSameCommands(t *testing.T) {
 		t.Errorf("README.zh-CN.md has\n%s\nand README.md has\n%s", chinese, english)
 	}
 }
+
+func TestReadme_TranslationHasTheSameLinks(t *testing.T) {
+	links := func(name string) []string {
+		return regexp.MustCompile(`\(docs/[^)]*\)`).FindAllString(read(t, "../../"+name), -1)
+	}
+	english, chinese := links("README.md"), links("README.zh-CN.md")
+	if len(english) == 0 || !slices.Equal(english, chinese) {
+		t.Errorf("README.zh-CN.md links to\n%s\nand README.md to\n%s", chinese, english)
+	}
+}

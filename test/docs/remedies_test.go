@@ -34,7 +34,7 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	r.run(t, `test -z "$(kvorum get /config/added)"`)
 
 	// A reader without a password gives the temporary server one, which the cluster does not get.
-	_, remedy, _ := strings.Cut(read(t, "../../docs/guides/backup.md"), "# If you have no password\n")
+	_, remedy, _ := strings.Cut(read(t, "../../docs/reference/backups.md"), "# If you have no password\n")
 	reset := steps(remedy)[0].command
 	r.run(t, `KVORUM_PASSWORD=$(`+reset+`) kvorum --endpoints http://127.0.0.1:23791 export /config/ && kvorum get /other`)
 

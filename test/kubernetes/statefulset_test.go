@@ -188,7 +188,7 @@ func TestStatefulSet(t *testing.T) {
 }
 
 // TestStatefulSet_OneMemberIsLeft repairs a cluster that has lost most of its disks, as
-// docs/guides/kubernetes.md says.
+// docs/reference/kubernetes.md says.
 func TestStatefulSet_OneMemberIsLeft(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

@@ -50,11 +50,49 @@ func upgradeNotes(changelog []string) (notes []upgradeNote) {
 	return notes
 }
 
-// TestChangelog_ExcusesNoBreak requires an exception for each note that the last release did not have. TestReleases shows that
-// the exception's releases give a wrong result.
+// notesOf returns the notes in the changelog of a source tree, and in its archive.
+func notesOf(t *testing.T, source string) (notes []upgradeNote) {
+	files, err := filepath.Glob(filepath.Join(source, "CHANGELOG*.md"))
+	must(t, err)
+	for _, file := range files {
+		notes = append(notes, upgradeNotes(readLines(t, file))...)
+	}
+	return notes
+}
+
+var decisionLine = regexp.MustCompile(`^([\d. ]+) \| (.+) \| \S`)
+
+// decidedNotes returns the notes that testdata/decided.txt permits.
+func decidedNotes(t *testing.T) (notes []upgradeNote) {
+	for _, line := range readLines(t, "testdata/decided.txt") {
+		if strings.HasPrefix(line, "#") {
+			continue
+		}
+		m := decisionLine.FindStringSubmatch(line)
+		if m == nil {
+			t.Fatalf("decided.txt: want VERSION... | situation | reason, got %q", line)
+		}
+		for _, version := range strings.Fields(m[1]) {
+			notes = append(notes, newUpgradeNote(version, m[2]))
+		}
+	}
+	return notes
+}
+
+func TestChangelog_AnnouncesEachDecidedChange(t *testing.T) {
+	notes := notesOf(t, "../..")
+	for _, note := range decidedNotes(t) {
+		if !slices.Contains(notes, note) {
+			t.Errorf("the changelog has no row for users of %s who %s", note.version, note.situation)
+		}
+	}
+}
+
+// TestChangelog_ExcusesNoBreak requires an exception or a decision for each note that the last release did not have.
+// TestReleases shows that the exception's releases give a wrong result.
 func TestChangelog_ExcusesNoBreak(t *testing.T) {
 	testenv.Full(t)
-	permitted := upgradeNotes(readLines(t, filepath.Join(program.Source(t, program.Last().Commit), "CHANGELOG.md")))
+	permitted := append(notesOf(t, program.Source(t, program.Last().Commit)), decidedNotes(t)...)
 	for _, e := range readExceptions(t) {
 		for _, line := range readLines(t, filepath.Join("testdata", e.name+".sh")) {
 			if situation, ok := strings.CutPrefix(line, "# if you: "); ok {
@@ -65,13 +103,13 @@ func TestChangelog_ExcusesNoBreak(t *testing.T) {
 			}
 		}
 	}
-	notes := upgradeNotes(readLines(t, "../../CHANGELOG.md"))
+	notes := notesOf(t, "../..")
 	if len(notes) == 0 {
 		t.Error(`the changelog has no headings "### From VERSION"`)
 	}
 	for _, note := range notes {
 		if !slices.Contains(permitted, note) {
-			t.Errorf("the changelog announces a break. Avoid it, or add an exception that shows a wrong result (see doc.go):\n"+
+			t.Errorf("the changelog announces a break. Avoid it, or add a decision or an exception (see doc.go):\n"+
 				"# wrong in: %s\n# if you: %s", note.version, note.situation)
 		}
 	}

@@ -16,7 +16,8 @@
 //   - TestFunctions compares the decoder of Follow, the plan of apply, the readers of files and the resolution of settings with
 //     the last release, on generated input. A rejection counts as a result. testdata/differences.txt lists each difference.
 //   - TestClients runs the program in testdata/programs of each release on two machines, one of which has rebuilt it.
-//   - TestChangelog_ExcusesNoBreak rejects a new line under "From VERSION" in the changelog, unless it has an exception.
+//   - TestChangelog_ExcusesNoBreak rejects a new line under "From VERSION" in the changelog, unless it has an exception, or
+//     testdata/decided.txt gives the reason for which the maintainers have decided the change.
 //
 // To check only some scripts, name them:
 //

@@ -62,7 +62,7 @@ func (d *deployment) tightenQuotas() {
 	}
 }
 
-// rotateCA follows docs/guides/tls.md.
+// rotateCA follows docs/reference/tls.md.
 func (d *deployment) rotateCA() {
 	d.beginRotation()
 	d.root.run("cert rotate --finish --data-dir %s", d.members[0].dataDir)

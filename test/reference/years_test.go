@@ -133,7 +133,7 @@ func (y *years) renewCertificate() {
 	y.restartMembers()
 }
 
-// rotateWithClients follows docs/guides/tls.md, including the steps for clients with certificates.
+// rotateWithClients follows docs/reference/tls.md, including the steps for clients with certificates.
 func (y *years) rotateWithClients() {
 	y.beginRotation()
 	y.issueCertificate(365 * 24 * time.Hour)
