@@ -105,9 +105,17 @@ proto: ## generate the Go code of our own .proto files
 console: ## build the web console from console/src into console/dist
 	$(GO) run -C tools ./bundle ../console/src ../console/dist
 
-lint: .ci/lint/node_modules ## ESLint and the TypeScript compiler for the web console; needs Node.js 20.11 or later
-	.ci/lint/node_modules/.bin/eslint --config .ci/lint/eslint.config.js --max-warnings 0 --no-error-on-unmatched-pattern console test/browser .ci/lint
+lint: export PATH := $(CURDIR)/bin/python/bin:$(PATH)
+lint: .ci/lint/node_modules ## linters and type checkers for the web console and the examples; needs Node.js 20.11, ruff, mypy and JDK 17
+	.ci/lint/node_modules/.bin/eslint --config .ci/lint/eslint.config.js --max-warnings 0 --no-error-on-unmatched-pattern console examples test/browser .ci/lint
 	node --no-warnings .ci/lint/types.js
+	.ci/lint/node_modules/.bin/tsc --project .ci/lint/tsconfig.examples.json
+	@command -v ruff >/dev/null && command -v mypy >/dev/null || { \
+		echo "ruff and mypy are not installed. With conda-forge:"; \
+		echo "  micromamba create -y -p bin/python -c conda-forge mypy ruff"; exit 1; }
+	env ruff check --no-cache --target-version py310 --line-length 130 --select E,F,W,B examples
+	env mypy --strict --cache-dir bin/mypy-cache examples/python
+	javac --release 17 -Xlint:all -Werror -d bin/classes examples/java/*.java
 
 .ci/lint/node_modules: .ci/lint/package-lock.json
 	npm ci --prefix .ci/lint --silent --no-audit --no-fund

@@ -33,33 +33,14 @@ func must[T any](value T, err error) T {
 }
 
 func TestGreeter_IsInTheGuide(t *testing.T) {
-	for name, page := range map[string]string{"greeter/main.go": "go.md", "greeter/greeter.py": "languages.md"} {
-		guide := string(must(os.ReadFile("../docs/guides/" + page)))
-		if _, code, _ := strings.Cut(string(must(os.ReadFile(name))), "\n"); !strings.Contains(guide, code) {
-			t.Errorf("docs/guides/%s differs from %s", page, name)
-		}
+	_, code, _ := strings.Cut(string(must(os.ReadFile("greeter/main.go"))), "\n")
+	if !strings.Contains(string(must(os.ReadFile("../docs/guides/go.md"))), code) {
+		t.Error("docs/guides/go.md differs from greeter/main.go")
 	}
 }
 
 func TestGreeter_OutlastsAFrozenMember(t *testing.T) {
 	testenv.Full(t)
-	t.Parallel()
-	t.Run("Go", func(t *testing.T) {
-		testGreeter(t, func(addr, _ string) *exec.Cmd { return exec.Command(filepath.Join(programs, "greeter"), addr) })
-	})
-	t.Run("Python", func(t *testing.T) {
-		if _, err := exec.LookPath("python3"); err != nil {
-			testenv.Missing(t, "python3 is not installed")
-		}
-		testGreeter(t, func(addr, endpoints string) *exec.Cmd {
-			proxy := port.Free(t)
-			launch.Start(t, exec.Command(process.Binary(t), "proxy", "--endpoints", endpoints, "--listen-addr", proxy))
-			return exec.Command("python3", must(filepath.Abs("greeter/greeter.py")), addr, "http://"+proxy)
-		})
-	})
-}
-
-func testGreeter(t *testing.T, command func(addr, endpoints string) *exec.Cmd) {
 	t.Parallel()
 	members, addr, ctx := process.StartCluster(t, 3, process.Options{}), port.Free(t), t.Context()
 	var urls []string
@@ -76,7 +57,7 @@ func testGreeter(t *testing.T, command func(addr, endpoints string) *exec.Cmd) {
 	}
 	c := must(client.New(client.Config{Endpoints: urls}))
 	defer c.Close()
-	cmd := command(addr, strings.Join(urls, ","))
+	cmd := exec.Command(filepath.Join(programs, "greeter"), addr)
 	cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "KVORUM_ENDPOINTS="+strings.Join(urls, ","))
 	service := launch.Start(t, cmd)
 

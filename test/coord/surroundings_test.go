@@ -111,33 +111,27 @@ func TestRestart_EndsWaitsAndKeepsHolders(t *testing.T) {
 	holder.ends(1, "the lock was lost")
 }
 
-func TestExamples_InOtherLanguages(t *testing.T) {
+func TestExamples_InShell(t *testing.T) {
 	testenv.Full(t)
-	for extension, interpreter := range map[string]string{"sh": "sh", "py": "python3", "mjs": "node"} {
-		t.Run(interpreter, func(t *testing.T) {
-			for _, program := range []string{interpreter, "curl"} {
-				if _, err := exec.LookPath(program); err != nil {
-					testenv.Missing(t, "%v", err)
-				}
-			}
-			s, server := start(t)
-			script := func(name, argument string) program {
-				return startProgram(t, exec.Command(interpreter, "../../examples/http/"+name+"."+extension, server.ClientURL(), argument))
-			}
-			held := s.expect("POST locks/report?ttl=600", 200, "")
-			locked := script("lock", "a&b c")
-			s.until("locks/report", `"waiting":1`)
-			s.expect("DELETE locks/report/"+held.field("id"), 204, "")
-			locked.ends(0, "^$")
-			s.start("kvorum get /report").ends(0, "\na&b c\n$")
-			s.expect("POST locks/report", 200, "")
-
-			worker := script("worker", "mail")
-			for _, job := range []string{`{"to":"ann"}`, `say "hi"`} {
-				s.send("POST queues/mail", job, 201, "")
-				worker.prints("^" + job + "$")
-			}
-			s.until("queues/mail", `"waiting":0,"claimed":0,"delayed":0,"dead":0`)
-		})
+	if _, err := exec.LookPath("curl"); err != nil {
+		testenv.Missing(t, "%v", err)
 	}
+	s, server := start(t)
+	script := func(name, argument string) program {
+		return startProgram(t, exec.Command("sh", "../../examples/http/"+name+".sh", server.ClientURL(), argument))
+	}
+	held := s.expect("POST locks/report?ttl=600", 200, "")
+	locked := script("lock", "a&b c")
+	s.until("locks/report", `"waiting":1`)
+	s.expect("DELETE locks/report/"+held.field("id"), 204, "")
+	locked.ends(0, "^$")
+	s.start("kvorum get /report").ends(0, "\na&b c\n$")
+	s.expect("POST locks/report", 200, "")
+
+	worker := script("worker", "mail")
+	for _, job := range []string{`{"to":"ann"}`, `say "hi"`} {
+		s.send("POST queues/mail", job, 201, "")
+		worker.prints("^" + job + "$")
+	}
+	s.until("queues/mail", `"waiting":0,"claimed":0,"delayed":0,"dead":0`)
 }

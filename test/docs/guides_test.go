@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ const (
 // commands as printed. The second has a secured cluster, and first creates the guide's users, whose grants must suffice.
 func TestGuides(t *testing.T) {
 	testenv.Full(t)
-	for _, program := range []string{"curl", "dig", "nginx", "python3"} {
+	for _, program := range []string{"curl", "dig", "nginx", "python3", "node", "javac"} {
 		if _, err := exec.LookPath(program); err != nil {
 			testenv.Missing(t, "%s is not installed", program)
 		}
@@ -139,7 +140,7 @@ func newSecuredReader(t *testing.T) *reader {
 	member, balancer, dns := r.server.ClientAddr, port.Free(t), number()
 	r.here = r.guidePlaces(t, "localhost:2379", "https://"+member,
 		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member, "127.0.0.1:23790", port.Free(t),
-		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
+		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(), "8002", number(), "8003", number(),
 		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
 		"-m http.server", "-m http.server --bind 127.0.0.1", ":PASSWORD", ":secret")
 	return r
@@ -161,7 +162,11 @@ func newSecuredClient(t *testing.T) *reader {
 func (r *reader) guidePlaces(t *testing.T, pairs ...string) *strings.Replacer {
 	t.Helper()
 	r.write(t, "usr/local/bin/report", "#!/bin/sh\n") // stands for the reader's own program
-	return strings.NewReplacer(append(pairs,
+	examples, err := filepath.Abs("../../examples")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.NewReplacer(append(pairs, "~/kvorum/examples", strconv.Quote(examples),
 		"/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/", "--min-hold 1m", "--min-hold 1s")...)
 }
 
