@@ -30,7 +30,7 @@ func (p *Pool) awaitMember(ctx context.Context) {
 		return
 	}
 	began := time.Now()
-	held, cancel := context.WithTimeout(ctx, p.budget.Interval().Extend(0))
+	held, cancel := context.WithTimeout(ctx, p.budget.Interval().Patience())
 	defer cancel()
 	for held.Err() == nil && p.isOut() {
 		p.awaitProbes(held, probeInterval, p.worksLocked)

@@ -32,7 +32,6 @@ func (p *Pool) monitor(e *Endpoint) {
 		p.mu.Lock()
 		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
 		e.monitored, e.suspected = busy, false
-		slack, least := p.timingLocked().slack, p.leastSlackLocked(e)
 		p.mu.Unlock()
 		if !busy {
 			return
@@ -57,6 +56,7 @@ func (p *Pool) monitor(e *Endpoint) {
 		case failed != nil:
 			p.mu.Lock()
 			p.mu.outage = time.Now()
+			slack, least := p.timingLocked().slack, p.leastSlackLocked(e)
 			p.mu.Unlock()
 			p.considerSpare(e, failed)
 			if !failed.isRunning() {

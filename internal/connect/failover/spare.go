@@ -29,13 +29,13 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		return
 	}
 	s, t := &e.spare, p.timingLocked()
-	if len(p.mu.endpoints) > 1 && time.Since(p.mu.spared) < p.budget.Interval().Extend(0) {
+	if len(p.mu.endpoints) > 1 && time.Since(p.mu.spared) < p.budget.Interval().Patience() {
 		return // the cluster is more likely to be at fault than the connections to all its members
 	}
 	if s.due.IsZero() {
 		s.due = failed.began.Add(t.firstSpare)
 		if len(p.mu.endpoints) > 1 && e.refused { // its connection works, and an election is likely
-			s.due = s.due.Add(p.budget.Interval().Extend(0))
+			s.due = s.due.Add(p.budget.Interval().Patience())
 		}
 		s.pauses = pause.Backoff{Min: sparePauseMin, Max: sparePauseMax}
 	}

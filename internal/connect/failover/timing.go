@@ -55,7 +55,7 @@ func timingOf(s situation) timing {
 		// know the interval, so its budget would not restrain it. It waits for its first requests and connections.
 		t.recheck, t.opensSpares = probeTimeout, false
 	default:
-		t.recheck = s.interval.Extend(0) // the other endpoints are a better remedy
+		t.recheck = s.interval.Patience() // the other endpoints are a better remedy
 	}
 	t.overdueMax = max(ttl/2-t.idle, overdueBase)
 	return t

@@ -46,7 +46,7 @@ func (b *Budget) Offer() *heartbeatpb.Offer {
 }
 
 // Interval returns the interval that a server has reported last.
-func (b *Budget) Interval() pace.Interval { return pace.IntervalOf(b.Offer().GetIntervalMs()) }
+func (b *Budget) Interval() pace.Interval { return pace.IntervalOf(b.Offer()) }
 
 // Refill records that a heartbeat was confirmed in time.
 func (b *Budget) Refill() {

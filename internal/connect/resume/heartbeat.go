@@ -45,7 +45,7 @@ func (s *Stream) Heartbeat(r *heartbeatpb.Request) <-chan *heartbeatpb.Response 
 
 func (h *heartbeats) finish(r *heartbeatpb.Response) {
 	if r.Confirms() {
-		h.confirmed, h.interval = true, pace.IntervalOf(r.IntervalMs)
+		h.confirmed, h.interval = true, pace.IntervalOf(r)
 	}
 	if h.pending != nil {
 		h.pending <- r
@@ -58,7 +58,7 @@ func (ws *watchers) takeExtension(r *pb.WatchResponse) (isEmpty bool) {
 	x := heartbeatpb.Of(r)
 	switch {
 	case x.GetOffer() != nil:
-		ws.heartbeats.offered, ws.heartbeats.interval = true, pace.IntervalOf(x.Offer.IntervalMs)
+		ws.heartbeats.offered, ws.heartbeats.interval = true, pace.IntervalOf(x.Offer)
 		ws.progress.ordering, ws.keepsDeletions = Ordered, true
 	case x.GetResponse() != nil:
 		ws.heartbeats.finish(x.Response)

@@ -14,8 +14,18 @@ const IntervalMax = Interval(10 * time.Second / 3)
 // NoLease is the shortest TTL of a client without leases.
 const NoLease = 24 * time.Hour
 
-// IntervalOf returns the interval that a server has reported in milliseconds.
-func IntervalOf(ms int64) Interval {
+// A Report is a message with the pace of a server.
+type Report interface {
+	GetIntervalMs() int64
+	GetClients() int64
+}
+
+// IntervalOf returns the interval of a server. Version 0.8.0 reports only its clients, and expects 4.5 ms for each beyond 200.
+func IntervalOf(r Report) Interval {
+	ms := r.GetIntervalMs()
+	if ms == 0 {
+		ms = (r.GetClients() - 200) * 9 / 2
+	}
 	return Interval(time.Duration(min(max(ms, 0), IntervalMax.Milliseconds())) * time.Millisecond)
 }
 
@@ -42,9 +52,12 @@ func (i Interval) Fallback(ttl time.Duration) time.Duration {
 	return i.Timeout(ttl) + min(i.Duration()/2, ttl/6)
 }
 
+// Patience returns how long a client leaves a slow cluster to recover, before it adds work of its own.
+func (i Interval) Patience() time.Duration { return 8 * i.Duration() }
+
 // Extend lengthens the timeout of a background call. If all clients gave up at a slow member and started over, none would ever
 // finish. They still leave a silent member, because that does not depend on the timeouts of calls.
-func (i Interval) Extend(timeout time.Duration) time.Duration { return timeout + 8*i.Duration() }
+func (i Interval) Extend(timeout time.Duration) time.Duration { return timeout + i.Patience() }
 
 // Gather returns how long a server may delay a periodic heartbeat, to confirm it together with others.
 func (i Interval) Gather() time.Duration { return i.Duration() / 12 }

@@ -89,7 +89,7 @@ func (w *Watches) gatherHeartbeats(g *group) bool {
 	}
 	w.mu.Unlock()
 	defer w.mu.Lock()
-	return pause.For(w.ctx, pace.IntervalOf(w.options.Pacer.Offer().IntervalMs).Gather())
+	return pause.For(w.ctx, pace.IntervalOf(w.options.Pacer.Offer()).Gather())
 }
 
 // takeHeartbeats removes as many heartbeats from the queue as fit into one request, but at least one.

@@ -22,6 +22,6 @@ func (p *Pacer) Offer() *heartbeatpb.Offer {
 	members := p.members()
 	return &heartbeatpb.Offer{
 		Clients:    max(p.Fleet(), members.GetClients()),
-		IntervalMs: max(p.Interval().Milliseconds(), members.GetIntervalMs()),
+		IntervalMs: max(p.Interval(), pace.IntervalOf(members)).Milliseconds(),
 	}
 }
