@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/standby"
@@ -52,6 +53,9 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(owncluster.Trailer, string(standby.ReportedLineage(h.backend.View()).Append(nil))))
+	if s := h.backend.Status(); s.Leader == s.Member {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(failover.LeaderTrailer, "true"))
+	}
 	h.fleet.Book(time.Now())
 	_ = grpc.SetTrailer(ctx, h.fleet.offer().Trailer())
 	return &pb.HealthCheckResponse{Status: result}, nil

@@ -173,11 +173,15 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 		c.recorded = false
 		return b.anyLocked()
 	}
-	i := p.chooseLocked(c, p.mu.turn, ready)
+	turn := &p.mu.turn
+	if leader := p.leaderForLocked(c); leader >= 0 {
+		turn = &leader // the other calls keep their rotation
+	}
+	i := p.chooseLocked(c, *turn, ready)
 	if i < 0 {
 		return nil, ErrUnavailable
 	}
-	p.mu.turn = i + 1
+	*turn = i + 1
 	return use(c.endpoint)
 }
 

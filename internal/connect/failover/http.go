@@ -103,7 +103,10 @@ func httpEndingOf(err error) ending {
 func (p *Pool) chooseForHTTP(c *call) *Endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := p.chooseLocked(c, p.mu.current, func(e *Endpoint) bool { return !slices.Contains(c.tried, e) }); i >= 0 {
+	untried := func(e *Endpoint) bool { return !slices.Contains(c.tried, e) }
+	if leader := p.leaderForLocked(c); leader >= 0 {
+		p.chooseLocked(c, leader, untried)
+	} else if i := p.chooseLocked(c, p.mu.current, untried); i >= 0 {
 		p.mu.current = i
 		if p.options.Proxy {
 			p.mu.current++

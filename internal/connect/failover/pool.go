@@ -47,6 +47,7 @@ type Pool struct {
 		conn      grpc.ClientConnInterface // for probes; nil until Attach
 		endpoints []*Endpoint
 		position  knownPosition
+		leader    knownLeader
 		own       ownCluster
 		checked   wake.Notifier // notified when a check has another result than the one before
 		probed    wake.Notifier // notified when a probe ends

@@ -221,6 +221,7 @@ func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (
 	if err == nil {
 		p.budget.Observe(heartbeatpb.OfferOf(trailer))
 	}
+	p.observeLeader(ctx.Value(pinKey{}).(pin).endpoint, trailer[LeaderTrailer] != nil)
 	switch {
 	case status.Code(err) == codes.Unimplemented:
 		return position, nil

@@ -28,7 +28,7 @@ func Enqueue(
 		query.Set("id", rand.Text())
 		query.Set("id_ttl", (limit + time.Minute).String())
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
 	defer cancel()
 	request := apiclient.Request{
 		Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Header: http.Header{},

@@ -108,7 +108,7 @@ func (w *Worker) take(ctx context.Context) (*Job, error) {
 	if w.Drain {
 		wait, timeout = 0, w.Conn.Timeout
 	}
-	r, err := w.Conn.API.Do(ctx, apiclient.Request{
+	r, err := w.Conn.API.Do(failover.PreferLeader(ctx), apiclient.Request{
 		Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: timeout,
 		Query:      url.Values{"ttl": {w.TTL.String()}, "wait": {wait.String()}, "worker": {w.name}},
 		Idempotent: !w.Drain, // the loop would take again anyway; a claim whose response is lost expires
@@ -131,7 +131,7 @@ func (w *Worker) take(ctx context.Context) (*Job, error) {
 func (w *Worker) onClaim(
 	ctx context.Context, j *Job, method, suffix string, query url.Values,
 ) (apiclient.Response, error) {
-	r, err := w.Conn.API.Do(ctx, apiclient.Request{
+	r, err := w.Conn.API.Do(failover.PreferLeader(ctx), apiclient.Request{
 		Method: method, Path: "queues/" + w.Queue + "/claims/" + j.receipt + suffix, Query: query,
 		Idempotent: true, Timeout: min(w.Conn.Timeout, w.TTL/3), // leaves time for another member before the claim expires
 	})
