@@ -41,6 +41,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
@@ -320,6 +321,8 @@ func New(o Options, backend Backend) *API {
 		Machine: o.Machine, Certificate: o.CertificateExpiry,
 	})
 	a.modules = modules.New(a.host())
+	a.modules.Queues.RunAt(queueMember{a})
+	backend.Handle(callQueue, a.modules.Queues.ServeBatch)
 	a.console = httpapi.New(httpapi.Options{
 		Passwords: a.logins.Passwords,
 		Services:  a.modules.Services,
@@ -374,6 +377,7 @@ func (a *API) services() v3.Options {
 		Version:          ServerVersion,
 		ClusterVersion:   ClusterVersion,
 		Logins:           a.logins,
+		Queues:           queue.Service{Module: a.modules.Queues},
 		Follower:         a.options.Follower,
 		Connections:      a.options.Connections,
 		Metrics:          a.options.Metrics,

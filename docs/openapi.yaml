@@ -651,8 +651,8 @@ paths:
         - {name: delay, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Time before the job can be taken.}
         - {name: attempts, in: query, schema: {type: integer, format: int64}, description: Attempts after which the job is dead; default 5.}
         - {name: max_length, in: query, schema: {type: integer, format: int64}, description: Reject it if the queue has this many jobs.}
-        - {name: id, in: query, schema: {type: string}, description: Idempotency key.}
-        - {name: id_ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: How long the key is remembered; default 10 minutes.}
+        - {name: id, in: query, schema: {type: string}, description: Deduplication ID.}
+        - {name: id_ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: How long that ID is remembered; default 10 minutes.}
         - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
         - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
       requestBody:

@@ -35,6 +35,7 @@ import (
 var services = []protoreflect.FullName{
 	"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "etcdserverpb.Cluster",
 	"etcdserverpb.Auth", "etcdserverpb.Maintenance", "v3lockpb.Lock", "v3electionpb.Election", "kvorum.heartbeat.Turns",
+	"kvorum.heartbeat.Heartbeats", "kvorum.queue.Queues",
 }
 
 // forwarder forwards gRPC calls. Most requests and responses pass as the bytes

@@ -33,6 +33,8 @@ type cluster struct {
 	sockets *memnet.Process  // of all clients, which no fault strikes
 	all     *clientv3.Client // uses the initial members
 	web     *http.Client
+
+	proxy *memnet.Host // nil until startProxy
 }
 
 // A member is a host with a server, across its restarts.

@@ -45,7 +45,8 @@ func (c *cluster) urls() (all []string) {
 
 // startProxy starts a proxy for all members, and returns its URL.
 func (c *cluster) startProxy(namespace string) string {
-	sockets, ended, listen := c.network.Host(address(50)).Start(), make(chan error), address(50).String()+":379"
+	c.proxy = c.network.Host(address(50))
+	sockets, ended, listen := c.proxy.Start(), make(chan error), address(50).String()+":379"
 	ctx, stop := context.WithCancel(socket.WithListen(resolve.WithNetwork(context.Background(), sockets.Dial), sockets.Listen))
 	o := proxy.Options{Endpoints: c.urls(), Listen: listen, Namespace: namespace, Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil))}
 	go func() { ended <- proxy.Run(ctx, o) }()

@@ -49,12 +49,50 @@ func TestRecipes_RoundTripsAndQuorumRounds(t *testing.T) {
 			return err
 		})
 		expect("its release", 1, func() error { return (<-held).Unlock() })
-		expect("an enqueue with a request ID", 3, func() error { return errorOf(p.Enqueue(ctx, "mail", nil, nil)) })
-		expect("an enqueue without one", 2, func() error {
+		expect("an enqueue with a request ID", 1, func() error { return errorOf(p.Enqueue(ctx, "mail", nil, nil)) })
+		expect("an enqueue without one", 1, func() error {
 			r, err := web.Post(leader.url+"/api/v1/queues/mail", "text/plain", nil)
 			must(t, err)
 			defer r.Body.Close()
 			return errorOf(io.ReadAll(r.Body))
 		})
+		receipts := make(chan string, 5)
+		expect("a take", 1, func() error {
+			r, err := web.Post(leader.url+"/api/v1/queues/mail/take", "", nil)
+			must(t, err)
+			receipts <- r.Header.Get("Kvorum-Receipt")
+			return r.Body.Close()
+		})
+		expect("an acknowledgment", 1, func() error {
+			q, _ := http.NewRequest(http.MethodDelete, leader.url+"/api/v1/queues/mail/claims/"+<-receipts, nil)
+			r, err := web.Do(q)
+			must(t, err)
+			if r.StatusCode != http.StatusNoContent {
+				t.Errorf("an acknowledgment has the status %d", r.StatusCode)
+			}
+			return r.Body.Close()
+		})
+	})
+}
+
+func TestWrites_FollowTheLeader(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		time.Sleep(5 * time.Second)
+		p := c.program("", c.urls()...)
+		defer repeatedly(100*time.Millisecond, func() { must(t, errorOf(p.Put(within(t), "k", ""))) })()
+		for range 2 {
+			time.Sleep(3 * time.Second)
+			leader := c.leader()
+			followers := &cluster{t: t, web: c.web, members: c.others(leader)}
+			const puts = `grpc_server_started_total{grpc_method="Put"`
+			before := followers.total(puts)
+			time.Sleep(5 * time.Second)
+			if n := followers.total(puts) - before; n > 0 {
+				t.Errorf("the followers have received %v puts", n)
+			}
+			thaw := leader.freeze()
+			time.Sleep(5 * time.Second)
+			thaw()
+		}
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -87,6 +88,10 @@ func (au *Auth) identify(ctx context.Context, view *state.View, now time.Time) (
 	if text, ok := tokenOf(ctx); ok {
 		if isOwnToken(text) {
 			return state.Cluster, view.Access(state.Cluster), nil
+		}
+		if p, ok := delegator(text); ok {
+			au.noteUser(ctx, p.User)
+			return p, view.Access(p), nil
 		}
 		claims, err := au.tokens.Read(strings.TrimPrefix(text, "Bearer "), now)
 		if err != nil {
@@ -330,7 +335,12 @@ var methods = map[string]rule{
 	electionpb.Election_Leader_FullMethodName:   {keys, read},
 	electionpb.Election_Observe_FullMethodName:  {keys, read},
 
-	heartbeatpb.Turns_Take_FullMethodName: {user, read},
+	heartbeatpb.Heartbeats_Send_FullMethodName: {keys, read},
+	heartbeatpb.Turns_Take_FullMethodName:      {user, read},
+
+	// The audit log has the transactions of these calls.
+	queuepb.Queues_Put_FullMethodName:   {user, read},
+	queuepb.Queues_Claim_FullMethodName: {user, read},
 
 	followpb.Follow_Status_FullMethodName:  {user, read},
 	followpb.Follow_Promote_FullMethodName: {root, write},

@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/metric"
@@ -199,9 +200,9 @@ func (m *Method) finish(ctx context.Context, took time.Duration, err error) {
 	m.seconds.Observe(took.Seconds())
 }
 
-// logsSlowCalls excludes health checks too. In an outage, one from each client may wait for a leader.
+// logsSlowCalls excludes health checks and heartbeats too. In an outage, one from each client may wait for a leader.
 func (m *Method) logsSlowCalls() bool {
-	return !m.waits && m.name != healthpb.Health_Check_FullMethodName
+	return !m.waits && m.name != healthpb.Health_Check_FullMethodName && m.name != heartbeatpb.Heartbeats_Send_FullMethodName
 }
 
 // logSlow logs a slow call with the sizes of values, but never with values, which

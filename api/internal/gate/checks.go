@@ -28,7 +28,7 @@ type Write struct {
 	client  *Client // nil until a check needs it
 	mayWait bool
 
-	prelude   *prelude // nil: none
+	preludes  []*prelude
 	isPrelude bool
 
 	view     *state.View // the view on which estimate is based

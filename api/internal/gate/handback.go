@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -230,6 +231,7 @@ var clusterServices = map[string]bool{
 	pb.Lease_ServiceDesc.ServiceName:            true,
 	pb.Cluster_ServiceDesc.ServiceName:          true,
 	pb.Auth_ServiceDesc.ServiceName:             true,
+	queuepb.Queues_ServiceDesc.ServiceName:      true,
 	lockpb.Lock_ServiceDesc.ServiceName:         true,
 	electionpb.Election_ServiceDesc.ServiceName: true,
 }

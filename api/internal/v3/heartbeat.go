@@ -6,10 +6,24 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/state"
 )
+
+// heartbeats is the service for heartbeats outside a watch stream.
+type heartbeats struct {
+	heartbeatpb.UnimplementedHeartbeatsServer
+	*server
+}
+
+func (s heartbeats) Send(ctx context.Context, r *heartbeatpb.Request) (*heartbeatpb.Response, error) {
+	if proto.Size(r) > heartbeatpb.RequestBytesMax {
+		return &heartbeatpb.Response{Declined: true}, nil
+	}
+	return s.heartbeat(ctx, r), nil
+}
 
 // heartbeat executes a heartbeat; see docs/decisions/0032-heartbeat.md. It returns no errors: after a response that confirms
 // nothing, the client makes ordinary calls, whose errors are reported, counted and audited.

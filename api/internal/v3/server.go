@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
@@ -75,6 +76,8 @@ type Backend interface {
 
 // Options have no defaults: package api sets all of them.
 type Options struct {
+	Queues queuepb.QueuesServer
+
 	RequestBytesMax  int
 	ResponseBytesMax int  // size at which a watch response is split, if the watcher requests fragments
 	StrictReconfig   bool // refuse changes of the members that endanger the quorum
@@ -120,8 +123,10 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 	pb.RegisterAuthServer(w, auth{server: s, logins: o.Logins})
 	lockpb.RegisterLockServer(w, lock{server: s})
 	electionpb.RegisterElectionServer(w, election{server: s})
+	heartbeatpb.RegisterHeartbeatsServer(w, heartbeats{server: s})
 	heartbeatpb.RegisterTurnsServer(w, turns{server: s})
 	grpc_health_v1.RegisterHealthServer(w, health{backend: b, fleet: s.fleet, handBack: s.gate.HandBack, admission: s.gate.Admission})
+	queuepb.RegisterQueuesServer(w, o.Queues)
 	if o.Follower != nil {
 		followpb.RegisterFollowServer(w, follow{follower: o.Follower})
 	}

@@ -70,7 +70,7 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().DurationVar(&delay, "delay", 0, "time before the job can be taken")
 	cmd.Flags().IntVar(&attempts, "attempts", queue.AttemptsDefault, "attempts after which the job is dead")
 	cmd.Flags().IntVar(&length, "max-length", queue.LengthMax, "fail if the queue already has this many jobs")
-	cmd.Flags().StringVar(&id, "id", "", "idempotency key: for 10 minutes, further jobs with it are not added")
+	cmd.Flags().StringVar(&id, "id", "", "deduplication ID: for 10 minutes, further jobs with it are not added")
 	return cmd
 }
 

@@ -68,7 +68,7 @@ func TestEndingOf(t *testing.T) {
 
 func TestRules_CoverEveryMethod(t *testing.T) {
 	methods := 0
-	for _, name := range []protoreflect.FullName{"etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "kvorum.heartbeat"} {
+	for _, name := range []protoreflect.FullName{"etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health.v1", "kvorum.heartbeat", "kvorum.queue"} {
 		protoregistry.GlobalFiles.RangeFilesByPackage(name, func(file protoreflect.FileDescriptor) bool {
 			for i := range file.Services().Len() {
 				service := file.Services().Get(i)
@@ -87,7 +87,7 @@ func TestRules_CoverEveryMethod(t *testing.T) {
 
 func checkRule(t *testing.T, prefix string, m protoreflect.MethodDescriptor) {
 	rule, stated := rules[prefix+string(m.Name())]
-	fits := rule == repeats || rule == takesID
+	fits := rule == repeats || rule == takesID || rule == claims
 	if m.IsStreamingClient() {
 		fits = rule == resumes || rule == renews
 	} else if m.IsStreamingServer() {

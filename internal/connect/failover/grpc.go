@@ -96,6 +96,8 @@ func (p *Pool) invoke(
 		err = p.write(ctx, r)
 	case repeats:
 		_, _, err = p.deliver(ctx, plan{request: r, awaits: aRead})
+	case claims:
+		_, _, err = p.deliver(ctx, plan{request: r, awaits: anEvent})
 	default:
 		_, _, err = p.deliver(ctx, plan{request: r, awaits: aCommit, unconfirmed: p.unconfirmed(ctx, 0)})
 	}

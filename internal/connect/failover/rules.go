@@ -7,6 +7,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 )
 
 // A rule says what happens to a gRPC call whose member fails.
@@ -23,6 +24,9 @@ const (
 	// takesID is for a write that a cluster executes once for each ID; see docs/decisions/0030-request-ids.md. It is
 	// sent again where that holds.
 	takesID
+
+	// claims is for a unary call whose effect expires if its response is lost. It is sent again like an HTTP request.
+	claims
 
 	// resumes is for a stream that its caller opens again. It ends with ErrAbandoned.
 	resumes
@@ -99,7 +103,11 @@ var rules = map[string]rule{
 	"/v3electionpb.Election/Proclaim": stays,
 	"/v3electionpb.Election/Resign":   stays,
 
-	heartbeatpb.Turns_Take_FullMethodName: restarts,
+	heartbeatpb.Heartbeats_Send_FullMethodName: repeats,
+	heartbeatpb.Turns_Take_FullMethodName:      restarts,
+
+	queuepb.Queues_Put_FullMethodName:   takesID,
+	queuepb.Queues_Claim_FullMethodName: claims,
 
 	healthpb.Health_Check_FullMethodName: repeats,
 	healthpb.Health_List_FullMethodName:  repeats,

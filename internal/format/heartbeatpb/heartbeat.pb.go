@@ -530,7 +530,10 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\agranted\x18\x01 \x01(\bR\agranted\x12\x18\n" +
 	"\alineage\x18\x02 \x01(\fR\alineage2P\n" +
 	"\x05Turns\x12G\n" +
-	"\x04Take\x12\x1d.kvorum.heartbeat.TurnRequest\x1a\x1e.kvorum.heartbeat.TurnResponse0\x01B6Z4github.com/kvorum/kvorum/internal/format/heartbeatpbb\x06proto3"
+	"\x04Take\x12\x1d.kvorum.heartbeat.TurnRequest\x1a\x1e.kvorum.heartbeat.TurnResponse0\x012K\n" +
+	"\n" +
+	"Heartbeats\x12=\n" +
+	"\x04Send\x12\x19.kvorum.heartbeat.Request\x1a\x1a.kvorum.heartbeat.ResponseB6Z4github.com/kvorum/kvorum/internal/format/heartbeatpbb\x06proto3"
 
 var (
 	file_heartbeat_proto_rawDescOnce sync.Once
@@ -562,9 +565,11 @@ var file_heartbeat_proto_depIdxs = []int32{
 	3, // 3: kvorum.heartbeat.Request.holdings:type_name -> kvorum.heartbeat.Holding
 	4, // 4: kvorum.heartbeat.Holding.keys:type_name -> kvorum.heartbeat.Key
 	6, // 5: kvorum.heartbeat.Turns.Take:input_type -> kvorum.heartbeat.TurnRequest
-	7, // 6: kvorum.heartbeat.Turns.Take:output_type -> kvorum.heartbeat.TurnResponse
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
+	2, // 6: kvorum.heartbeat.Heartbeats.Send:input_type -> kvorum.heartbeat.Request
+	7, // 7: kvorum.heartbeat.Turns.Take:output_type -> kvorum.heartbeat.TurnResponse
+	5, // 8: kvorum.heartbeat.Heartbeats.Send:output_type -> kvorum.heartbeat.Response
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
 	5, // [5:5] is the sub-list for extension extendee
 	0, // [0:5] is the sub-list for field type_name
@@ -583,7 +588,7 @@ func file_heartbeat_proto_init() {
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_heartbeat_proto_goTypes,
 		DependencyIndexes: file_heartbeat_proto_depIdxs,

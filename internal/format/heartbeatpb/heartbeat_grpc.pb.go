@@ -128,3 +128,109 @@ var Turns_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "heartbeat.proto",
 }
+
+const (
+	Heartbeats_Send_FullMethodName = "/kvorum.heartbeat.Heartbeats/Send"
+)
+
+// HeartbeatsClient is the client API for Heartbeats service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Heartbeats serves callers without a watch stream, such as the routes that renew the reports of HTTP clients.
+type HeartbeatsClient interface {
+	Send(ctx context.Context, in *Request, opts ...grpc.CallOption) (*Response, error)
+}
+
+type heartbeatsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewHeartbeatsClient(cc grpc.ClientConnInterface) HeartbeatsClient {
+	return &heartbeatsClient{cc}
+}
+
+func (c *heartbeatsClient) Send(ctx context.Context, in *Request, opts ...grpc.CallOption) (*Response, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Response)
+	err := c.cc.Invoke(ctx, Heartbeats_Send_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// HeartbeatsServer is the server API for Heartbeats service.
+// All implementations must embed UnimplementedHeartbeatsServer
+// for forward compatibility.
+//
+// Heartbeats serves callers without a watch stream, such as the routes that renew the reports of HTTP clients.
+type HeartbeatsServer interface {
+	Send(context.Context, *Request) (*Response, error)
+	mustEmbedUnimplementedHeartbeatsServer()
+}
+
+// UnimplementedHeartbeatsServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedHeartbeatsServer struct{}
+
+func (UnimplementedHeartbeatsServer) Send(context.Context, *Request) (*Response, error) {
+	return nil, status.Error(codes.Unimplemented, "method Send not implemented")
+}
+func (UnimplementedHeartbeatsServer) mustEmbedUnimplementedHeartbeatsServer() {}
+func (UnimplementedHeartbeatsServer) testEmbeddedByValue()                    {}
+
+// UnsafeHeartbeatsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to HeartbeatsServer will
+// result in compilation errors.
+type UnsafeHeartbeatsServer interface {
+	mustEmbedUnimplementedHeartbeatsServer()
+}
+
+func RegisterHeartbeatsServer(s grpc.ServiceRegistrar, srv HeartbeatsServer) {
+	// If the following call panics, it indicates UnimplementedHeartbeatsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Heartbeats_ServiceDesc, srv)
+}
+
+func _Heartbeats_Send_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(Request)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HeartbeatsServer).Send(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Heartbeats_Send_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HeartbeatsServer).Send(ctx, req.(*Request))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Heartbeats_ServiceDesc is the grpc.ServiceDesc for Heartbeats service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Heartbeats_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "kvorum.heartbeat.Heartbeats",
+	HandlerType: (*HeartbeatsServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Send",
+			Handler:    _Heartbeats_Send_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "heartbeat.proto",
+}

@@ -3,6 +3,7 @@ package machines
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -58,6 +59,17 @@ func (s *Sender) Amend(ctx context.Context, store coord.Store, r Report) error {
 		return s.Send(ctx, store, r)
 	}
 	return s.write(ctx, store, r)
+}
+
+// Renew renews the report of the last Send by one heartbeat, which the member may delay to combine it with others. If it returns
+// false, the caller must call Send, which also reports any error.
+func (s *Sender) Renew(ctx context.Context, store coord.Store) bool {
+	request := &heartbeatpb.Request{Holdings: s.Holdings(), Periodic: true}
+	if len(request.Holdings) == 0 {
+		return false
+	}
+	r, _ := heartbeatpb.NewHeartbeatsClient(store.Conn).Send(ctx, request)
+	return r.Confirms() && !slices.Contains(r.Intact, false) && s.IsCurrent(r.Authentication)
 }
 
 // HasFailed reports whether the report contains an error.

@@ -22,10 +22,10 @@ type finder struct {
 	store coord.Store
 	keys  keys
 	want  int
+	local bool // the first read needs no quorum, and may be stale
 
-	found    []Job
-	free     int64 // number of free jobs in the whole queue, at revision
-	revision int64 // store revision of the first read
+	found []Job
+	free  int64 // number of free jobs in the whole queue, at the first read
 }
 
 // span is the IDs from lo up to, but not including, hi.
@@ -83,12 +83,12 @@ func (f *finder) add(free []Job) { f.found = append(f.found, free[:min(len(free)
 func (f *finder) find(ctx context.Context, cursor int64) (int64, error) {
 	below, above := span{0, cursor}, span{cursor, idEnd}
 	ops := slices.Concat(f.ranges(below, 0), f.ranges(above, int64(f.want+spare)), []kv.Op{kv.Get(f.keys.last())})
-	r, revision, err := kv.Read(ctx, f.store, ops...)
+	r, _, err := read(ctx, f.store, f.local, ops...)
 	if err != nil {
 		return cursor, err
 	}
 	lower, upper := reading(r[0:3]), reading(r[3:6])
-	f.free, f.revision = lower.free()+upper.free(), revision
+	f.free = lower.free() + upper.free()
 	if last := kv.First(r[6]); last != nil {
 		above.hi = max(cursor, number(last.Value)+1)
 		cursor = min(cursor, number(last.Value)+1) // the queue may have been deleted or restored
@@ -132,4 +132,12 @@ func (f *finder) search(ctx context.Context, s span, counts reading) error {
 		err = f.search(ctx, parts[i], r[3*i:3*i+3])
 	}
 	return err
+}
+
+// read is kv.Read. If local is true, it returns the state of one member instead, without a quorum round.
+func read(ctx context.Context, s coord.Store, local bool, ranges ...kv.Op) ([]*pb.RangeResponse, int64, error) {
+	for _, r := range ranges {
+		r.GetRequestRange().Serializable = local
+	}
+	return kv.Read(ctx, s, ranges...)
 }

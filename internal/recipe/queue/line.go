@@ -2,16 +2,21 @@ package queue
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 )
 
 // Caller is the identity with which a request uses the store.
 type Caller struct {
 	Store coord.Store
 	Key   string // equal for equal credentials
+
+	identity *queuepb.Caller // set if a member has authenticated the caller, which it needs to forward a request
 }
 
 // call is a request that waits in a line.
@@ -20,6 +25,9 @@ type call struct {
 	ctx  context.Context
 	done chan struct{}
 	err  error // this and the results are set before done is closed
+
+	stays bool        // it must not be forwarded, or not again
+	valid func() bool // if not nil, a write must be based on a read after which this was true; see forward.go
 }
 
 func newCall(ctx context.Context, c Caller) call {
@@ -32,6 +40,27 @@ func (c *call) header() *call { return c }
 func (c *call) abandoned() bool {
 	deadline, limited := c.ctx.Deadline()
 	return c.ctx.Err() != nil || (limited && time.Now().After(deadline))
+}
+
+func (c *call) isOutdated() bool { return c.valid != nil && !c.valid() }
+
+// wait returns the error of the call once it is finished.
+func (c *call) wait() error {
+	select {
+	case <-c.done:
+		return c.err
+	case <-c.ctx.Done():
+		return c.ctx.Err()
+	}
+}
+
+func (c *call) isFinished() bool {
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
 }
 
 func (c *call) finish(err error) {
@@ -49,6 +78,9 @@ type line[R request] struct {
 	// that happens when the next request arrives.
 	round func(ctx context.Context, requests []R) (rest []R)
 
+	// idle, if not nil, is called when the last request has left. It must not block.
+	idle func()
+
 	mu struct {
 		sync.Mutex
 		arrived []R
@@ -59,23 +91,22 @@ type line[R request] struct {
 
 // do adds a request to the line, and waits for its result.
 func (l *line[R]) do(m *Module, r R) error {
+	l.add(m, r)
+	return r.header().wait()
+}
+
+// add appends requests to the line.
+func (l *line[R]) add(m *Module, requests ...R) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	if !l.mu.running && !m.start(func() { l.serve(m.ctx) }) {
-		l.mu.Unlock()
-		return errStopping
+		finishAll(requests, errStopping)
+		return
 	}
 	l.mu.running = true
-	l.mu.arrived = append(l.mu.arrived, r)
+	l.mu.arrived = append(l.mu.arrived, requests...)
 	if l.mu.wake != nil {
 		l.mu.wake()
-	}
-	l.mu.Unlock()
-
-	select {
-	case <-r.header().done:
-		return r.header().err
-	case <-r.header().ctx.Done():
-		return r.header().ctx.Err()
 	}
 }
 
@@ -87,6 +118,9 @@ func (l *line[R]) serve(ctx context.Context) {
 		requests, l.mu.arrived, l.mu.wake = append(requests, l.mu.arrived...), nil, wake
 		idle := len(requests) == 0
 		l.mu.running = !idle
+		if idle && l.idle != nil {
+			l.idle()
+		}
 		l.mu.Unlock()
 		if idle {
 			wake()
@@ -108,6 +142,21 @@ func finishAll[R request](requests []R, err error) []R {
 		r.header().finish(err)
 	}
 	return nil
+}
+
+// unfinished removes the requests that have their result.
+func unfinished[R request](requests []R) []R {
+	return slices.DeleteFunc(requests, func(r R) bool { return r.header().isFinished() })
+}
+
+// finishCaller gives an error to the requests that have the credentials of the first, and returns the others. A transient error
+// concerns all, since another member may be able to serve them.
+func finishCaller[R request](requests []R, err error) []R {
+	failed, others := split(requests, func(r R) bool {
+		return failover.Transient(err) || r.header().Key == requests[0].header().Key
+	})
+	finishAll(failed, err)
+	return others
 }
 
 // split returns the requests that are chosen, and the others, both in order.

@@ -27,30 +27,38 @@ type Module struct {
 	ctx    context.Context // ends with Run
 	cancel context.CancelFunc
 
+	member Member // nil at a proxy; immutable after RunAt
+	uplink uplink
+
 	lines   sync.WaitGroup
 	space   space
 	listing atomic.Pointer[Listing] // for metrics
 
 	mu struct {
 		sync.Mutex
-		queues map[string]*queue
+		queues map[keys]*queue
 	}
 }
 
 // queue is what a host remembers of a queue. Dropping it is harmless, even while it is in use.
 type queue struct {
 	keys
-	name   string
-	module *Module
-	reader atomic.Pointer[string] // the last caller whose permission was checked
+	name      string
+	namespace string // that of the proxy through which a member is asked; it precedes keys
+	module    *Module
+	reader    atomic.Pointer[string] // the last caller whose permission was checked
 
 	producerLeases, workerLeases *leases
 
-	puts  line[*putCall]
-	takes line[*takeCall]
-	acks  line[*ackCall]
+	puts        line[*putCall]
+	takes       line[*takeCall]
+	assignments line[*assignCall]
+	acks        line[*ackCall]
 
 	// Owned by the goroutine of takes.
+	changes *changes // nil unless workers have waited
+
+	// Owned by the goroutine of assignments.
 	cursor int64
 	misses int
 }
@@ -59,7 +67,7 @@ type queue struct {
 func NewModule(host coord.Host) *Module {
 	m := &Module{host: host}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.mu.queues = map[string]*queue{}
+	m.mu.queues = map[keys]*queue{}
 	m.listing.Store(&Listing{})
 	host.Metrics.GaugesFunc("kvorum_queue_jobs", "Jobs in a queue, by state.", func(yield func(float64, ...string)) {
 		for _, q := range m.listing.Load().Queues {
@@ -114,18 +122,22 @@ func (m *Module) start(serve func()) bool {
 	return true
 }
 
-func (m *Module) queue(name string) *queue {
+func (m *Module) queue(name string) *queue { return m.queueIn("", name) }
+
+func (m *Module) queueIn(namespace, name string) *queue {
+	prefix := keys(namespace) + keysOf(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	q := m.mu.queues[name]
+	q := m.mu.queues[prefix]
 	if q == nil {
 		if len(m.mu.queues) >= cachedQueuesMax {
 			clear(m.mu.queues)
 		}
-		q = &queue{keys: keysOf(name), name: name, module: m}
+		q = &queue{keys: prefix, name: name, namespace: namespace, module: m}
 		q.producerLeases, q.workerLeases = newLeases(quotaclass.ProducerLease), newLeases(quotaclass.WorkerLease)
 		q.puts.round, q.takes.round, q.acks.round = q.putRound, q.takeRound, q.ackRound
-		m.mu.queues[name] = q
+		q.assignments.round, q.takes.idle = q.assignRound, q.stopWatching
+		m.mu.queues[prefix] = q
 	}
 	return q
 }

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -160,5 +161,40 @@ func TestPut_SucceedsAtASlowHostBetweenTheJobsOfAFastOne(t *testing.T) {
 			}
 		})
 		slow.put(Put{Key: "k"})
+	})
+}
+
+// atStaleMember returns a client of a member whose next local read returns the present state, however late it comes.
+func (c client) atStaleMember() client {
+	revision := c.store.Write()
+	c.module, _ = start(c.t, coord.Host{Store: c.store.Store})
+	c.module.RunAt(&fakeMember{})
+	return c.as("", func(call memstore.Call) error {
+		if txn, ok := call.Request.(*pb.TxnRequest); ok && txn.Success[0].GetRequestRange().GetSerializable() {
+			for _, op := range txn.Success {
+				op.GetRequestRange().Revision = revision
+			}
+			revision = 0
+		}
+		return call.Execute()
+	})
+}
+
+func TestPut_StaleReadChangesNoResult(t *testing.T) {
+	withQueue(t, func(t *testing.T, c client) {
+		p := Put{Key: "k", KeyTTL: time.Minute}
+		seesNothing := c.atStaleMember()
+		c.put(p)
+		if got := seesNothing.put(p); got != (Added{ID: 1, Duplicate: true}) {
+			t.Errorf("a repetition: %+v", got)
+		}
+
+		seesTheJob, seesTheKey := c.atStaleMember(), c.atStaleMember()
+		c.check(c.acknowledge(c.take(Take{}, 1)))
+		time.Sleep(2 * time.Minute)
+		seesTheJob.put(Put{LengthMax: 1})
+		if got := seesTheKey.put(p); got != (Added{ID: 3}) {
+			t.Errorf("after the key has expired: %+v", got)
+		}
 	})
 }

@@ -1,4 +1,4 @@
-// Package queue implements queues of jobs that are delivered at least once; docs/queues.md describes them for
+// Package queue implements queues of jobs that are delivered at least once; docs/guides/queues.md describes them for
 // users. A queue is these keys below Prefix + NAME + "/", where ID counts the jobs of the queue:
 //
 //	last       the highest ID so far
@@ -11,12 +11,14 @@
 //	ids/       a digest of the last job that had the header Idempotency-Key; see putOnce
 //
 // A job is free if it has neither a claim nor a delay. So the death of a worker and the end of a delay need no
-// code: a lease expires. Any number of hosts may serve a queue, and what they remember is only a hint.
+// code: a lease expires. Any number of hosts may serve a queue, and what they remember is only a hint. So that they do not race,
+// they pass puts and claims to a member (service.go), which passes them to the leader (forward.go).
 //
 //	Q1: a claim or delay exists only together with its job, and a job has at most one of them.
 //	Q2: a transaction that gives a free job a claim also writes the job. So a job that was seen free, and whose
 //	    key has not changed since, is still free.
 //	Q3: only a transaction that finds the receipt in the claim ends or renews it.
+//	Q4: a transaction that makes the queue longer, or creates an idempotency key, also writes the key "last".
 package queue
 
 import (

@@ -56,8 +56,8 @@ func (m *Module) Routes() []coord.Route {
 				coord.Duration("delay", "Time before the job can be taken."),
 				coord.Integer("attempts", "Attempts after which the job is dead; default 5."),
 				coord.Integer("max_length", "Reject it if the queue has this many jobs."),
-				coord.Text("id", "Idempotency key."),
-				coord.Duration("id_ttl", "How long the key is remembered; default 10 minutes."),
+				coord.Text("id", "Deduplication ID."),
+				coord.Duration("id_ttl", "How long that ID is remembered; default 10 minutes."),
 			},
 			RequestHeaders: coord.IdempotencyHeaders,
 			Body:           coord.RawBody(JobBytesMax),
@@ -184,7 +184,7 @@ func needs(permission string) func(*coord.Request) []grant.Grant {
 	}
 }
 
-func callerOf(r *coord.Request) Caller { return Caller{r.Store, r.Caller} }
+func callerOf(r *coord.Request) Caller { return Caller{Store: r.Store, Key: r.Caller} }
 
 // clip shortens a text that is only for people, so that it is never a reason to reject a request.
 func clip(text string) string { return strings.ToValidUTF8(text[:min(len(text), textBytesMax)], "") }
@@ -221,7 +221,7 @@ func (m *Module) servePut(r *coord.Request, name string) (any, error) {
 	if p.Body, err = r.ReadBody(); err != nil {
 		return nil, err
 	}
-	added, err := m.putOnce(r, name, p)
+	added, err := m.queue(name).enqueue(r, p)
 	if err != nil || added.Duplicate {
 		return added, err
 	}

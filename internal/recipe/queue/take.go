@@ -3,13 +3,16 @@ package queue
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -32,25 +35,15 @@ type takeCall struct {
 	call
 	Take
 	deadline time.Time
-
-	job      Job // the job that the current round tries to claim
 	claim    *Claim
-	finished bool
 }
 
-func (r *takeCall) finish(err error) {
-	r.finished = true
-	r.call.finish(err)
-}
-
-// Take claims the oldest free job. It returns nil if there is none within the time to wait. Waiting workers
+// Take claims the oldest free job. It returns nil if there is none within the time to wait. The waiting workers of a host
 // are served in the order of their arrival.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
 	q := m.queue(name)
-	// A round reads the queue with the credentials of its first worker. Check this caller's permission, so that it
-	// cannot learn that a queue is empty unless it may read it.
 	if checked := q.reader.Load(); checked == nil || *checked != c.Key {
-		if _, err := c.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(q.last())}); err != nil {
+		if err := q.checkReader(ctx, c.Store); err != nil {
 			return nil, err
 		}
 		q.reader.Store(&c.Key)
@@ -63,99 +56,135 @@ func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Clai
 	return r.claim, nil
 }
 
-// takeBytesMax limits the size of the jobs that one round returns.
-const takeBytesMax = 4 << 20
+// checkReader returns an error unless a caller may read the queue. A round reads it with the credentials of its first worker, so
+// the others could otherwise learn that it is empty.
+func (q *queue) checkReader(ctx context.Context, s coord.Store) error {
+	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(q.last()), Serializable: q.module.member != nil})
+	return err
+}
 
-// missesMax limits the consecutive searches that find none of the jobs which the counts have promised. Usually
-// other hosts were faster, but keys that were put into the queue by hand would have the same effect forever.
-const missesMax = 5
-
-// takeRound claims jobs for the first workers, or waits for a change if no job is free.
+// takeRound requests claims for as many workers as jobs are free, or waits for a change if none is.
 func (q *queue) takeRound(untilArrival context.Context, workers []*takeCall) []*takeCall {
 	ctx, cancel := context.WithTimeout(q.module.ctx, callTimeout)
 	defer cancel()
-	first := workers[0]
-	f := finder{store: first.Store, keys: q.keys, want: min(len(workers), batchOpsMax)}
-	var err error
-	q.cursor, err = f.find(ctx, q.cursor)
-	switch {
-	case failover.Transient(err):
-		return finishAll(workers, err) // another member may be able to serve them
-	case err != nil:
-		failed, others := split(workers, func(r *takeCall) bool { return r.Key == first.Key })
-		finishAll(failed, err)
-		return others
-	case len(f.found) > 0:
-		q.misses = 0
-		bytes, n := 0, 0
-		for ; n < len(f.found) && bytes < takeBytesMax; n++ {
-			workers[n].job, bytes = f.found[n], bytes+f.found[n].Size
+	q.changes.forget()
+	began := time.Now()
+	free, revision, err := q.countFree(ctx, workers[0].Store)
+	if err != nil {
+		return finishCaller(workers, err)
+	}
+	if n := min(int(free), len(workers), batchOpsMax); n > 0 {
+		byCaller(workers[:n], func(_ coord.Store, group []*takeCall) {
+			var calls sync.WaitGroup
+			for some := range slices.Chunk(group, claimsMax) {
+				calls.Go(func() { q.serveWorkers(ctx, some) })
+			}
+			calls.Wait()
+		})
+		others := len(workers) - n
+		if workers = unfinished(workers); len(workers) == others {
+			return workers // more jobs may be free
 		}
-		byCaller(workers[:n], func(s coord.Store, group []*takeCall) { q.claim(ctx, s, group) })
-		return slices.DeleteFunc(workers, func(r *takeCall) bool { return r.finished })
-	case f.free > 0 && q.misses < missesMax:
-		q.misses++
-		return workers
 	}
 
-	q.misses = 0
-	expired, workers := split(workers, func(r *takeCall) bool { return !time.Now().Before(r.deadline) })
+	expired, workers := split(workers, func(r *takeCall) bool { return !began.Before(r.deadline) })
 	finishAll(expired, nil)
 	if len(workers) > 0 {
 		next := slices.MinFunc(workers, func(a, b *takeCall) int { return a.deadline.Compare(b.deadline) })
 		waiting, cancel := context.WithDeadline(untilArrival, next.deadline)
 		defer cancel()
-		kv.Await(waiting, first.Store, f.revision, nil, kv.Changes(q.folder(jobs), pb.WatchCreateRequest_NODELETE),
-			kv.Changes(q.folder(claims), pb.WatchCreateRequest_NOPUT), kv.Changes(q.folder(delays), pb.WatchCreateRequest_NOPUT))
+		q.awaitChange(waiting, workers[0].Store, revision)
 	}
 	return workers
 }
 
-// claim tries to give each worker its job. A worker stays unfinished if another host was faster, or if the job
-// turns out to be dead.
-func (q *queue) claim(ctx context.Context, s coord.Store, workers []*takeCall) {
-	began, ctx := time.Now(), coord.WithQuotaReserve(ctx)
-	attempts := make([]*Claim, len(workers))
-	written, err := q.workerLeases.commit(ctx, s, began, func(lease func(time.Duration) int64) *pb.TxnRequest {
-		txn := &pb.TxnRequest{}
-		for i, r := range workers {
-			job, unchanged := r.job, kv.Modified(q.of(jobs, r.job.ID), r.job.modified) // Q2
-			if job.Attempts >= job.AttemptsMax {
-				job.Error = "the claim expired"
-				txn.Success = append(txn.Success, kv.Nested(kv.If(unchanged, q.bury(job)...)))
-				continue
-			}
-			job.Attempts, job.Worker, job.Taken, job.Error = job.Attempts+1, r.Worker, now(), ""
-			attempts[i] = &Claim{Job: job, Receipt: newReceipt(job.ID, r.TTL), Began: began}
-			txn.Success = append(txn.Success, kv.Nested(kv.If(unchanged,
-				kv.Get(q.of(body, job.ID)),
-				kv.Put(q.of(jobs, job.ID), job.encode(), 0),
-				kv.Put(q.of(claims, job.ID), []byte(attempts[i].Receipt.String()), lease(r.TTL)))))
+// countFree returns the number of free jobs (Q1). It is only a hint, unless it is 0.
+func (q *queue) countFree(ctx context.Context, s coord.Store) (free, revision int64, err error) {
+	count := func(local bool) {
+		var r reading
+		if r, revision, err = read(ctx, s, local, q.count(jobs), q.count(claims), q.count(delays)); err == nil {
+			free = r.free()
 		}
-		return txn
-	})
-	for i, r := range workers {
-		if err != nil {
-			r.finish(err) // claims that were written nevertheless will expire
-			continue
+	}
+	if q.module.member != nil {
+		count(true)
+	}
+	if free == 0 {
+		count(false)
+	}
+	return free, revision, err
+}
+
+// serveWorkers finishes workers with the same credentials, except those for which no job is free.
+func (q *queue) serveWorkers(ctx context.Context, workers []*takeCall) {
+	request := &queuepb.ClaimRequest{Queue: q.name}
+	for _, r := range workers {
+		request.Workers = append(request.Workers, &queuepb.Worker{Ttl: int64(r.TTL), Name: r.Worker})
+	}
+	began, caller := time.Now(), workers[0].Caller
+	response, err := queuepb.NewQueuesClient(caller.Store.Conn).Claim(ctx, request)
+	claimed := response.GetClaims()
+	if lacksService(err) {
+		claimed, err = q.assign(ctx, caller, request.Workers)
+	}
+	if err != nil {
+		finishAll(workers, err) // claims that were written nevertheless will expire
+		return
+	}
+	for i, claim := range claimed[:min(len(claimed), len(workers))] {
+		r := workers[i]
+		switch receipt, err := ParseReceipt(claim.Receipt); {
+		case err != nil: // no job is free
+		case r.ctx.Err() != nil:
+			q.undo(r.Store, claim)
+			r.finish(r.ctx.Err())
+		default:
+			r.claim = &Claim{Job: Job{ID: receipt.id}, Body: claim.Body, Receipt: receipt, Began: began}
+			r.finish(json.Unmarshal(claim.Job, &r.claim.Job))
 		}
-		result := written.Responses[i].GetResponseTxn()
-		if !result.Succeeded || attempts[i] == nil {
-			continue
-		}
-		if r.ctx.Err() != nil {
-			// The worker has left: undo its attempt. If that fails, the claim expires.
-			_, _ = s.KV.Txn(ctx, q.ifClaimed(attempts[i].Receipt,
-				kv.Delete(q.of(claims, r.job.ID)), kv.Put(q.of(jobs, r.job.ID), r.job.encode(), 0)))
-			continue
-		}
-		r.claim = attempts[i]
-		r.claim.Body = kv.First(result.Responses[0].GetResponseRange()).GetValue()
-		r.finish(nil)
 	}
 }
 
-// bury returns the operations that make a job dead.
-func (k keys) bury(j Job) []kv.Op {
-	return []kv.Op{kv.Delete(k.of(jobs, j.ID)), kv.Put(k.of(dead, j.ID), j.encode(), 0)}
+// changes is a watch for events that may free a job. It outlasts a round, since opening it costs more than a take.
+type changes struct {
+	seen chan struct{} // capacity 1
+	ctx  context.Context
+	stop context.CancelFunc
+}
+
+// forget discards the events so far, which the next read includes. c may be nil.
+func (c *changes) forget() {
+	if c == nil {
+		return
+	}
+	select {
+	case <-c.seen:
+	default:
+	}
+}
+
+// awaitChange returns when a job may have become free after a revision, or when ctx ends.
+func (q *queue) awaitChange(ctx context.Context, s coord.Store, revision int64) {
+	if q.changes == nil || q.changes.ctx.Err() != nil {
+		c := &changes{seen: make(chan struct{}, 1)}
+		c.ctx, c.stop = context.WithCancel(q.module.ctx)
+		notify := func(*pb.WatchResponse) bool { wake.Up(c.seen); return false }
+		q.module.start(func() {
+			defer c.stop()
+			kv.AwaitResponse(c.ctx, s, revision, notify, kv.Changes(q.folder(jobs), pb.WatchCreateRequest_NODELETE),
+				kv.Changes(q.folder(claims), pb.WatchCreateRequest_NOPUT), kv.Changes(q.folder(delays), pb.WatchCreateRequest_NOPUT))
+		})
+		q.changes = c
+	}
+	select {
+	case <-q.changes.seen:
+	case <-q.changes.ctx.Done():
+	case <-ctx.Done():
+	}
+}
+
+func (q *queue) stopWatching() {
+	if q.changes != nil {
+		q.changes.stop()
+	}
 }

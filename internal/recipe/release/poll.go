@@ -161,7 +161,13 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		isIdle := next.matches(last) || (withheld && !hasCandidate)
 		hasCandidate = a.IsCandidate()
 		if left := time.Until(deadline); isIdle && left > 0 {
-			renew := func() (changed bool, _ error) {
+			renew := func(waiting context.Context) (changed bool, _ error) {
+				if isOwner && sender.Renew(waiting, f.Store.WithCallTimeout(machines.Interval/2)) {
+					return false, nil
+				}
+				if waiting.Err() != nil { // the next pass sends the report
+					return false, nil
+				}
 				isStillOwner, err := f.send(ctx, sender, report, false)
 				if errors.Is(err, services.ErrWithdrawn) {
 					return true, nil
@@ -288,7 +294,9 @@ func (ps *Polls) loadChanges(ctx context.Context, f Folder, pages []blob) (map[s
 
 // await returns when the folder or its state may have changed since a revision, or after a time. Meanwhile it calls renew at
 // the interval of reports, and also returns if that reports a change.
-func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Duration, renew func() (changed bool, _ error)) error {
+func (ps *Polls) await(
+	ctx context.Context, f Folder, since int64, wait time.Duration, renew func(context.Context) (changed bool, _ error),
+) error {
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
@@ -299,7 +307,7 @@ func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Dur
 	// The caller sends the report after the wait, so a renewal just before its end would be redundant.
 	lastPause := time.Now().Add(wait - machines.Interval - machines.Interval/10)
 	for time.Now().Before(lastPause) && pause.For(waiting, machines.Interval) {
-		if changed, err := renew(); changed || err != nil {
+		if changed, err := renew(waiting); changed || err != nil {
 			cancel(err)
 		}
 	}

@@ -18,6 +18,9 @@ const Grace = 600 * time.Millisecond
 
 // EndsByItself reports whether the calls of a gRPC method end without an action of any client.
 func EndsByItself(method string) bool {
+	if strings.HasPrefix(method, "/kvorum.queue.") {
+		return true
+	}
 	return strings.HasPrefix(method, "/etcdserverpb.") &&
 		method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName
 }

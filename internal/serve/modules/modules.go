@@ -20,16 +20,17 @@ var Paths = []string{coord.Prefix, services.ConsulPrefix}
 type Set struct {
 	all      []coord.Module
 	Services *services.Module
+	Queues   *queue.Module
 }
 
 // New returns the modules of a host.
 func New(host coord.Host) *Set {
 	host.Waits = new(coord.Waits)
-	s := &Set{Services: services.New(host)}
+	s := &Set{Services: services.New(host), Queues: queue.NewModule(host)}
 	reports := machines.Module{Host: host}
 	s.Services.Drains = map[string]services.DrainFunc{machines.Service: reports.Drain}
 	s.all = []coord.Module{
-		s.Services, keyroutes.New(host), reports, lock.NewModule(host), queue.NewModule(host),
+		s.Services, keyroutes.New(host), reports, lock.NewModule(host), s.Queues,
 	}
 	return s
 }

@@ -66,6 +66,11 @@ func WithToken(conn grpc.ClientConnInterface, token string) grpc.ClientConnInter
 	return &caller{conn: conn, token: token}
 }
 
+// OnBehalf is WithToken for the calls of a client with an address, and with the name in its certificate, if any.
+func OnBehalf(conn grpc.ClientConnInterface, token, address, certificate string) grpc.ClientConnInterface {
+	return &caller{conn: conn, token: token, address: address, certificate: certificate}
+}
+
 func (c *caller) key() string {
 	if c.logins != nil {
 		return "p" + c.digest

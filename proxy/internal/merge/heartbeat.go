@@ -36,11 +36,7 @@ func (w *Watches) offerTo(s *clientStream) []byte {
 // heartbeatReceived queues the heartbeat of a client. It ignores one that does not wait for the previous response.
 func (w *Watches) heartbeatReceived(s *clientStream, r *heartbeatpb.Request) {
 	w.options.Pacer.Book(time.Now())
-	for _, h := range r.Holdings {
-		for _, k := range h.Keys {
-			k.Key, _ = w.options.Namespace.In(k.Key, nil)
-		}
-	}
+	_ = w.options.Namespace.Request(r) // it refuses no heartbeat
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := s.group

@@ -20,7 +20,9 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 )
 
 // Prefix is the common prefix of a namespace's keys. The empty prefix changes
@@ -79,7 +81,7 @@ func Touches(request proto.Message) bool {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.WatchRequest,
 		*pb.LeaseTimeToLiveRequest, *pb.SnapshotRequest,
 		*pb.AuthRoleGrantPermissionRequest, *pb.AuthRoleRevokePermissionRequest, *pb.AuthRoleGetRequest,
-		*lockpb.LockRequest, *lockpb.UnlockRequest,
+		*lockpb.LockRequest, *lockpb.UnlockRequest, *queuepb.PutRequest, *queuepb.ClaimRequest, *heartbeatpb.Request,
 		*electionpb.CampaignRequest, *electionpb.ProclaimRequest, *electionpb.LeaderRequest, *electionpb.ResignRequest:
 		return true
 	}
@@ -108,6 +110,16 @@ func (p Prefix) Request(m proto.Message) error {
 		}
 	case *pb.AuthRoleRevokePermissionRequest:
 		r.Key, r.RangeEnd = p.In(r.Key, r.RangeEnd)
+	case *heartbeatpb.Request:
+		for _, h := range r.Holdings {
+			for _, k := range h.Keys {
+				k.Key = p.in(k.Key)
+			}
+		}
+	case *queuepb.PutRequest:
+		r.Namespace = p.in(r.Namespace)
+	case *queuepb.ClaimRequest:
+		r.Namespace = p.in(r.Namespace)
 	case *lockpb.LockRequest:
 		r.Name = p.in(r.Name)
 	case *lockpb.UnlockRequest:
