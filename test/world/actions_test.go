@@ -234,12 +234,12 @@ func slowApply(m *machine) (end func()) { return raise(&m.lags) }
 
 // slowNetwork makes round trips take up to twice the time after which clients regard a member as silent.
 func slowNetwork(m *machine) (end func()) {
-	return both(m.Slow(between(m.w.newRandom(), 50*time.Millisecond, 500*time.Millisecond)), raise(&m.delays))
+	return m.Slow(between(m.w.newRandom(), 50*time.Millisecond, 500*time.Millisecond))
 }
 
 // overload lets a member process only 200 to 1,000 packets a second, which the busy programs exceed.
 func overload(m *machine) (end func()) {
-	return both(m.Charge(between(m.w.newRandom(), time.Millisecond, 6*time.Millisecond)), raise(&m.delays))
+	return m.Charge(between(m.w.newRandom(), time.Millisecond, 6*time.Millisecond))
 }
 
 // restartLoop kills each new process, at a different point of its start, for at most a minute.

@@ -164,10 +164,6 @@ const recentTime = 20 * time.Second
 
 func (w *world) checkPrograms() error {
 	isLockStuck := slices.ContainsFunc(programNames, func(name string) bool { return w.machines[name].stalls.Load() > 0 })
-	limit := recentTime
-	if w.excuses("slow programs beside a slow member", w.countMembers(func(m *machine) bool { return m.delays.Load() > 0 }) > 0) {
-		limit = recoveryTime // a slow leader delays each of the several calls of an enqueue
-	}
 	for _, name := range w.programNames() {
 		if w.machines[name].isExcused() {
 			continue
@@ -180,7 +176,7 @@ func (w *world) checkPrograms() error {
 			if !w.runs(workloadOf(activity)) || activity == "lock" && w.excuses("a waiter behind a stalled holder", isLockStuck) { // a stalled holder keeps renewing
 				continue
 			}
-			if last, ok := p.succeeded.Load(activity); !ok || time.Since(last.(time.Time)) > limit {
+			if last, ok := p.succeeded.Load(activity); !ok || time.Since(last.(time.Time)) > recentTime {
 				return fmt.Errorf("%s cannot %s", name, activity)
 			}
 		}

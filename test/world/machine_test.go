@@ -38,7 +38,6 @@ type machine struct {
 	rejects atomic.Int64            // while positive, the service loads no further settings
 	freezes atomic.Int64            // while positive, the loops of a member block
 	lags    atomic.Int64            // while positive, a member applies slowly
-	delays  atomic.Int64            // while positive, its network is slow
 	parted  atomic.Int64            // while positive, a member cannot reach a peer, and cannot start if that one leads
 	faults  atomic.Int64            // the number in progress that have struck this machine
 	mutes   atomic.Int64            // the number of those that let no request out
