@@ -21,8 +21,11 @@ const (
 	yamlPieceDepth = 4 // number of nesting levels that are cut; each one scans the text again
 )
 
+// yamlParentBytesMax limits the name in yamlParent. Compiling that bound into the expression would slow the start of every command.
+const yamlParentBytesMax = 201
+
 // yamlParent matches a line that has only the name of an entry, whose value must therefore follow on the next lines.
-var yamlParent = regexp.MustCompile(`\A *([A-Za-z0-9_][\w./-]{0,200}): *\r?\n`)
+var yamlParent = regexp.MustCompile(`\A *([A-Za-z0-9_][\w./-]*): *\r?\n`)
 
 type yamlCutter struct {
 	pieceBytes int
@@ -63,7 +66,7 @@ func (c yamlCutter) mapping(text []byte, skipped, parentIndent, depth int) *node
 	for i, start := range starts[:len(starts)-1] {
 		end := starts[i+1]
 		if end-start > c.pieceBytes && depth < yamlPieceDepth {
-			if parent := yamlParent.FindSubmatch(text[start:end]); parent != nil {
+			if parent := yamlParent.FindSubmatch(text[start:end]); parent != nil && len(parent[1]) <= yamlParentBytesMax {
 				if i > 0 && done < start && !flush(start) {
 					return nil
 				}

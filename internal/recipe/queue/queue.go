@@ -134,11 +134,11 @@ func number(text []byte) int64 {
 	return n
 }
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
+var validName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
 
 // CheckName returns an error unless name is valid for a queue.
 func CheckName(name string) error {
-	if !validName.MatchString(name) {
+	if len(name) > 128 || !validName.MatchString(name) {
 		return coord.Invalid("name",
 			"must consist of 1 to 128 letters, digits, '_', '-' and '.', and not begin with '-' or '.'")
 	}
