@@ -129,12 +129,14 @@ func (s *site) rollOut(value string, observe time.Duration) func() error {
 
 // add publishes a release that adds keys to a folder.
 func (s *site) add(prefix string, names ...string) {
-	f, p := s.Folder, release.Proposal{Message: "why"}
+	stored, err := s.Store.KV.Range(s.t.Context(), kv.Prefix(prefix))
+	must(s.t, err)
+	f, p := s.Folder, release.Proposal{Revision: stored.Header.Revision, Message: "why"}
 	f.Prefix = prefix
 	for _, name := range names {
 		p.Changes = append(p.Changes, plan.Change{Key: prefix + name, Value: []byte(name)})
 	}
-	_, err := f.Publish(s.t.Context(), p)
+	_, err = f.Publish(s.t.Context(), p)
 	must(s.t, err)
 }
 
@@ -389,6 +391,18 @@ var scenarios = map[string]func(*testing.T, *site){
 		must(t, err)
 		s.want(3*time.Second, "good", false)
 		_ = end()
+	},
+	"a failed machine is selected only while it is alive": func(t *testing.T, s *site) {
+		s.write(kv.Put("/c/a", []byte("sick"), 0))
+		s.want(time.Minute+time.Second/2, "sick", true)
+		must(t, s.rollOut("new", time.Second)())
+		s.write(kv.Put("/c/a", []byte("sick"), 0))
+		s.want(5*time.Second, "sick", true)
+		s.stop(true)
+		s.want(35*time.Second, "sick", true)
+		if err := s.rollOut("newer", 0)(); err == nil || !strings.Contains(err.Error(), "selects no machine") {
+			t.Errorf("the rollout has ended with %v", err)
+		}
 	},
 	"a crash fails the stage": func(t *testing.T, s *site) {
 		end := s.rollOut("new", time.Hour)

@@ -2,6 +2,7 @@ package machines
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // Trial is a machine's result for the candidate of a rollout. It remains in the report after the machine has returned
@@ -89,8 +91,9 @@ type Roster struct {
 
 	mu       sync.Mutex
 	catalog  catalog
-	listed   []Machine        // the result of Machines; nil after a change
-	failures map[string]Trial // by the ID of the report: its first error in the last rollout in which it had one
+	listed   []Machine                  // the result of Machines; nil after a change
+	failures map[string]Trial           // by the ID of the report: its first error in the last rollout in which it had one
+	dead     map[string]services.Writer // by the ID of the report; see FindDead
 }
 
 // Roster reads the reports of a folder.
@@ -110,6 +113,31 @@ func (c Client) Roster(ctx context.Context, folder string) (*Roster, error) {
 		return nil, err
 	}
 	return r, r.apply(view.ResetTo(kvs, header.Revision))
+}
+
+// deadChecksMax limits the requests of FindDead. If more machines fail, the cause is usually their configuration.
+const deadChecksMax = 100
+
+// deadGrace extends the TTL for FindDead, because a poller may pause after a failure.
+const deadGrace = 2 * services.DefaultTTL
+
+// FindDead makes the roster list the failed machines whose heartbeats have stopped as silent. Such a report keeps its status, so
+// that operators still see its error, but a stage must not wait for it. A machine that cannot be checked counts as alive.
+// FindDead must precede Follow.
+func (r *Roster) FindDead(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, r.client.Timeout)
+	defer cancel()
+	failed := slices.DeleteFunc(slices.Clone(r.Machines()), func(m Machine) bool { return m.Status != Failed })
+	dead := map[string]services.Writer{}
+	for _, m := range failed[:min(len(failed), deadChecksMax)] {
+		instances := cmp.Or(r.catalog[Root+r.folder], r.catalog[services.Prefix])
+		if isAlive, err := instances.IsRenewed(ctx, r.client.Store, Service, m.ID, deadGrace); err == nil && !isAlive {
+			dead[m.ID] = m.Writer
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.dead, r.listed = dead, nil
 }
 
 // Follow keeps the roster current until ctx ends or the user loses the permission.
@@ -160,6 +188,11 @@ func (r *Roster) Machines() []Machine {
 	defer r.mu.Unlock()
 	if r.listed == nil {
 		r.listed = slices.DeleteFunc(r.catalog.machines(), func(m Machine) bool { return m.Folder() != r.folder })
+		for i, m := range r.listed {
+			if m.Status == Failed && r.dead[m.ID] == m.Writer {
+				r.listed[i].Status = Silent
+			}
+		}
 	}
 	return r.listed
 }

@@ -45,7 +45,7 @@ func (r *reporter) reportPanic(ctx context.Context, store coord.Store) {
 		if len(report.Prefixes) == 0 {
 			continue
 		}
-		// A report with an error of its own never falls silent, so later rollouts would select the dead machine.
+		// Only a report without an error of its own is listed as silent.
 		report.Error, report.Broken, report.Trying = "", false, false
 		if last := r.follower.Targets[i].last; last.IsCandidate() {
 			report.Trial = last.trial(errPanicked, true)

@@ -25,6 +25,7 @@ func (f Folder) Preview(ctx context.Context, p Proposal) ([]StagePlan, error) {
 	if err != nil {
 		return nil, err
 	}
+	roster.FindDead(ctx)
 	all := blobs{}
 	_, plans := p.planStages(l, hashOf(all.addPages(all.addChanges(f.Prefix, p.Changes))), roster.Machines())
 	return plans, nil

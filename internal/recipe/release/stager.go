@@ -54,6 +54,7 @@ func (p *publisher) newStager(ctx context.Context) (*stager, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.roster.FindDead(ctx)
 	var plans []StagePlan
 	s.selector, plans = p.planStages(p.base.log, s.attempt.Changes, s.roster.Machines())
 	for i, stage := range p.Stages {

@@ -2,6 +2,7 @@ package services
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -140,8 +141,18 @@ func (c *change) live() (bool, error) {
 	case c.record.Lease != 0 && c.mark == nil: // it was passing, so its endpoint lasts for one TTL
 		return c.owns(c.keys[endpointKey]), nil
 	}
-	r, err := c.store.Lease.LeaseTimeToLive(c.ctx, &pb.LeaseTimeToLiveRequest{ID: c.keys[recordKey].Lease})
-	return r.GetTTL() >= recordTTL, err
+	return c.isRenewed(c.ctx, c.store, 0)
+}
+
+// IsRenewed reports whether a failing instance has sent a heartbeat within its TTL and a grace. Its keys do not show that.
+func (c *Catalog) IsRenewed(ctx context.Context, store coord.Store, service, id string, grace time.Duration) (bool, error) {
+	s, _ := c.stored(service, id)
+	return s.isRenewed(ctx, store, grace)
+}
+
+func (s *stored) isRenewed(ctx context.Context, store coord.Store, grace time.Duration) (bool, error) {
+	r, err := store.Lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: s.keys[recordKey].GetLease()})
+	return r.GetTTL() >= recordTTL-int64(grace.Seconds()), err
 }
 
 // describe names the writer of a record in a message.
