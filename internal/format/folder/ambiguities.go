@@ -3,6 +3,8 @@ package folder
 import (
 	"fmt"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // An ambiguity is a reason why the program that owns a file may read one of its lines differently. The
@@ -33,6 +35,7 @@ const (
 	yamlTakenForExport
 	jsonSurrogate
 	tomlLineEnds
+	nameIndented
 	nameSplit
 	namesIndexes
 
@@ -65,6 +68,7 @@ var ambiguityTexts = [ambiguityCount]string{
 		`names: add --nested if it is not one`,
 	jsonSurrogate: `a \u escape is half of a surrogate pair, and is stored as U+FFFD`,
 	tomlLineEnds:  "the lines of the string end with CRLF, which is stored as typed; some parsers convert it to LF",
+	nameIndented:  "the name begins with a no-break or other Unicode space, which is not indentation: use ordinary spaces",
 	nameSplit:     "a name that contains / becomes a folder, and a nested export cannot join it again",
 	namesIndexes:  "a mapping whose names are 0, 1, 2 and so on becomes a list in a nested export",
 }
@@ -128,4 +132,10 @@ func trimsUnicodeSpace(texts ...string) bool {
 		}
 	}
 	return false
+}
+
+// beginsWithUnicodeSpace reports whether a name looks indented, as after copying from a web page.
+func beginsWithUnicodeSpace(name string) bool {
+	first, _ := utf8.DecodeRuneInString(name)
+	return first != ' ' && unicode.Is(unicode.Zs, first)
 }

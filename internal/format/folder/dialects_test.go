@@ -261,7 +261,7 @@ var namesLine = regexp.MustCompile(`\blines? \d+`)
 
 // explains reports whether a warning can explain a difference. Those about later exports and other readers cannot.
 func explains(warning string) bool {
-	for _, d := range []ambiguity{nameSplit, namesIndexes, propertiesMerged} {
+	for _, d := range []ambiguity{nameIndented, nameSplit, namesIndexes, propertiesMerged} {
 		if strings.HasSuffix(warning, ambiguityTexts[d]) {
 			return false
 		}

@@ -132,6 +132,7 @@ func (d *Document) flatten(n *node, path string, o Options, ambiguities *ambigui
 	for _, field := range n.fields {
 		name, value := path+field.name, field.value
 		ambiguities.addIf(true, value.ambiguity, value.line)
+		ambiguities.addIf(beginsWithUnicodeSpace(field.name), nameIndented, value.line)
 		ambiguities.addIf(nested && strings.Contains(field.name, "/"), nameSplit, value.line)
 		ambiguities.addIf(value.resemblesList(), namesIndexes, value.line)
 		if value.kind == list {

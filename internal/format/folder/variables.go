@@ -88,8 +88,10 @@ func (l *List) checkVariables(prefix string) error {
 		switch other, taken := keys[name]; {
 		case taken:
 			return fmt.Errorf("the keys %q and %q would both be the variable %s: %s", other, key, name, remedy)
-		case !utf8.ValidString(value) || strings.ContainsAny(value, "\x00\r"):
+		case !utf8.ValidString(value) || strings.Contains(value, "\x00"):
 			return fmt.Errorf("the value of %q is not text that a variable can hold: %s", key, remedy)
+		case strings.Contains(value, "\r"):
+			return fmt.Errorf("the value of %q has a carriage return, which readers of .env files change: %s", key, remedy)
 		case l.leases[i].Lease != 0:
 			return fmt.Errorf("the key %q has a lease, which a variable cannot have: %s, or omit such keys",
 				key, remedy)
