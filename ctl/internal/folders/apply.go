@@ -201,7 +201,7 @@ func apply(
 		if flags.dryRun || flags.release.message == "" {
 			return 0, nil
 		}
-		return publish(ctx, a, cmd, s, p, flags.proposal(target, merged), r)
+		return publish(ctx, a, cmd, s, p, flags.proposal(target, merged), flags.input.hider, r)
 	}
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
@@ -256,7 +256,7 @@ func apply(
 		return last, err
 	}
 	if flags.release.message != "" {
-		last, err := publish(ctx, a, cmd, s, p, flags.proposal(target, merged), r)
+		last, err := publish(ctx, a, cmd, s, p, flags.proposal(target, merged), flags.input.hider, r)
 		if err != nil {
 			return 0, err
 		}

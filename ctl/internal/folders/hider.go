@@ -29,6 +29,14 @@ func (h hider) values(show func()) (shown bool) {
 	return !h.on
 }
 
+// flag returns what a suggested command needs to hide values too.
+func (h hider) flag() string {
+	if h.on {
+		return " --hide-values"
+	}
+	return ""
+}
+
 // checkOutput returns where the output of a check goes, and what to add to the hint if it fails.
 func (h hider) checkOutput(w io.Writer) (_ io.Writer, hint string) {
 	if h.on {
@@ -71,7 +79,9 @@ func (h hider) machineErrors(r *result, err error) (hidden bool) {
 		}
 	}
 	if failure, ok := errors.AsType[*release.RolloutError](err); ok {
-		failure.Release.Reason = "the reason is hidden"
+		if failure.Release.Status != release.Aborted { // that reason names only a user
+			failure.Release.Reason = "the reason is hidden"
+		}
 		for i := range failure.Progress.Machines {
 			hide(&failure.Progress.Machines[i].Error)
 		}

@@ -106,7 +106,7 @@ func author(ctx context.Context, s *cli.Session) string {
 // publish publishes a release of the folder of a result. It returns the revision of the last write to the folder, or 0 if
 // there was none. It does not explain a failed rollout: result.conclude does.
 func publish(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal release.Proposal, out *result,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal release.Proposal, h hider, out *result,
 ) (int64, error) {
 	if err := checkQuotas(s.Getter(ctx), proposal.Changes); err != nil {
 		return 0, err
@@ -146,7 +146,7 @@ func publish(
 	p.Linef("Release %d changed %s %s at revision %d.",
 		r.Release.Number, printer.Plural(len(proposal.Changes), "key", "keys"), below(out.Folder), r.Revision)
 	if r.Release.Previous != 0 {
-		p.Linef("To undo this: %s", rollbackCommand(a.Called, out.Folder, r.Release.Previous))
+		p.Linef("To undo this: %s%s", rollbackCommand(a.Called, out.Folder, r.Release.Previous), h.flag())
 	}
 	return r.Revision, nil
 }

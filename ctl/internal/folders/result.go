@@ -81,10 +81,12 @@ func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awai
 	r.Machines = withOutcomes(awaited)
 	slowStart := healthHint(err) // before the texts are hidden
 	hidden := h.machineErrors(r, err)
-	if failure, ok := errors.AsType[*machines.WaitError](err); ok && hidden {
-		return &exit.Failure{Code: exit.Error, Err: failure, Hint: "To see the errors of machines: {{program}} machines" + slowStart}
-	} else if ok && slowStart != "" {
-		return &exit.Failure{Code: exit.Error, Err: failure, Hint: strings.TrimSpace(slowStart)}
+	if failure, ok := errors.AsType[*machines.WaitError](err); ok {
+		hint := slowStart + drainHint(failure.Machines)
+		if hidden {
+			hint = "To see the errors of machines: {{program}} machines" + hint
+		}
+		return &exit.Failure{Code: exit.Error, Err: failure, Hint: strings.TrimSpace(hint)}
 	}
 	failed, ok := errors.AsType[*release.RolloutError](err)
 	if !ok {
@@ -114,7 +116,22 @@ func healthHint(err error) string {
 	if err == nil || !strings.Contains(err.Error(), HealthFailure) {
 		return ""
 	}
+	if failed, ok := errors.AsType[*release.RolloutError](err); ok {
+		if p := failed.Progress; p.ObservedUntil != nil || p.AwaitsApproval { // the service had started
+			return ""
+		}
+	}
 	return "\nIf the service only starts slowly, give it time with sync --health-wait."
+}
+
+// drainHint returns the advice for the first silent machine that a wait has missed, or "".
+func drainHint(missed []machines.Machine) string {
+	for _, m := range missed {
+		if m.Status == machines.Silent {
+			return "\nTo stop waiting for a machine that is gone: {{program}} drain " + shell.Quote(machines.Service+"/"+printer.Cell(m.ID))
+		}
+	}
+	return ""
 }
 
 // showRecoveries prints which machines work again after a rollout has failed.

@@ -87,7 +87,7 @@ func rollBack(
 	if err := flags.confirmation.Ask(cmd, fmt.Sprintf("Restore release %d, and %s?", proposal.Restores, what)); err != nil {
 		return 0, err
 	}
-	return publish(ctx, a, cmd, s, p, proposal, out)
+	return publish(ctx, a, cmd, s, p, proposal, flags.hider, out)
 }
 
 func abortCommand(a *cli.App) *cobra.Command {
