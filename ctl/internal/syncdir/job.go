@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,6 +41,8 @@ type job struct {
 	unfinished bool  // it has replaced files or failed to reload them since its last successful update
 	installed  bool  // the last update has replaced files or run the reload command
 	restored   bool  // it has taken a candidate back, and has not reloaded since
+	reverted   bool  // the last update has left the files as a restoration has made them
+	withheld   bool  // the last update has kept the copy of a lost release
 	candidate  int64 // the release that it is trying, or 0
 	repair     repair
 }
@@ -99,12 +100,12 @@ func (j *job) folderOf(keys *release.Snapshot) folder.Folder {
 func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) error {
 	j.current = j.current && !keys.Reset
 	j.repair.suspended = false
-	j.installed = false
+	j.installed, j.reverted = false, false
 	if keys.Err != nil {
 		return keys.Err
 	}
 	j.logCandidate(s.logf, keys.Selection)
-	if err := j.endTrial(keys, s.logf); err != nil {
+	if err := j.endTrial(ctx, keys, s.logf); err != nil {
 		return err
 	}
 	err := j.writeAll(ctx, s, keys)
@@ -158,7 +159,7 @@ func (j *job) writeAll(ctx context.Context, s *syncer, keys *release.Snapshot) e
 			return err
 		}
 	}
-	j.current = true
+	j.current, j.reverted = true, false
 	if keys.IsCandidate() {
 		return nil
 	}
@@ -204,8 +205,8 @@ func (j *job) commit(changes []change) error {
 	}
 	due := j.marked()
 	if !due && j.reload != "" {
-		dir := filepath.Dir(j.outputs[0].mark())
-		if err := cmp.Or(j.outputs[0].makeDirectory(), createMark(j.outputs[0].mark())); err != nil {
+		r, dir := j.outputs[0].replacer(), filepath.Dir(j.outputs[0].mark())
+		if err := cmp.Or(r.MkdirAll(dir), r.Touch(j.outputs[0].mark())); err != nil {
 			return err
 		}
 		_ = durable.SyncDir(dir) // a file system without it fails when the files are written
@@ -215,7 +216,7 @@ func (j *job) commit(changes []change) error {
 		var changed bool
 		changed, err = c.commit()
 		due, j.unfinished = due || changed, j.unfinished || changed
-		j.installed = j.installed || changed
+		j.installed, j.reverted = j.installed || changed, j.reverted && !changed
 		if err != nil {
 			break
 		}
@@ -226,28 +227,12 @@ func (j *job) commit(changes []change) error {
 	return err
 }
 
-// createMark creates an empty file. It follows no symbolic link, because the directory may belong to the user of --owner.
-func createMark(name string) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return f.Close()
-}
-
 func (j *job) marked() bool {
 	_, err := os.Lstat(j.outputs[0].mark())
 	return err == nil && j.reload != ""
 }
 
-func (j *job) unmark() error {
-	if err := os.Remove(j.outputs[0].mark()); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
+func (j *job) unmark() error { return j.outputs[0].replacer().Remove(j.outputs[0].mark()) }
 
 // commandError is the failure of a check or reload command.
 type commandError struct{ text string }
@@ -267,6 +252,8 @@ func (j *job) failure() error {
 			Err:  fmt.Errorf("there are no keys below %s, so %s stays unchanged", j.from(), j.target()),
 			Hint: "If the folder and the cluster are the right ones, " + remedy + ".",
 		}
+	case errors.Is(j.err, release.ErrLostRelease):
+		return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("%s stays unchanged: %w", j.target(), j.err), Hint: j.overrideHint()}
 	case errors.As(j.err, new(commandError)):
 		return &exit.Failure{Code: exit.Error, Err: j.err}
 	case j.err != nil && j.invalid:

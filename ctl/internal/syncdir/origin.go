@@ -29,12 +29,12 @@ func originOf(history lineage.ID, prefixes []string) origin {
 }
 
 // recordOrigin marks a file as rendered from the keys of the update.
-func (u update) recordOrigin(path string) {
+func (u update) recordOrigin(r durable.Replacer, path string) {
 	o := u.origin
 	if len(u.keys.Keys) == 0 {
 		o = withoutKeys
 	}
-	durable.SetAttribute(path, originAttribute, string(o))
+	r.SetAttribute(path, originAttribute, string(o))
 }
 
 // keepsFile reports whether a file keeps its content, for a template that has found no keys.

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -23,6 +22,9 @@ func (j *job) loadOutline() release.Outline {
 		var outline release.Outline
 		if json.Unmarshal(o.outline(), &outline) == nil {
 			return outline
+		}
+		if _, ok := o.(*directory); ok { // deleting its file must give up the copy, also for the templates
+			break
 		}
 	}
 	return release.Outline{}
@@ -48,24 +50,25 @@ func (d *directory) outline() []byte {
 
 func (d *directory) setOutline(text []byte) error {
 	if text != nil {
-		return folder.WriteNote(d.name, outlineFile, text)
+		return folder.WriteNote(d.access, d.name, outlineFile, text)
 	}
-	if err := os.Remove(d.outlinePath()); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return d.access.Remove(d.outlinePath())
 }
 
 func (f *file) outline() []byte { return []byte(durable.Attribute(f.name, outlineAttribute)) }
 
 func (f *file) setOutline(text []byte) error {
 	if !f.noop {
-		durable.SetAttribute(f.name, outlineAttribute, string(text))
+		f.access.SetAttribute(f.name, outlineAttribute, string(text))
 	}
 	return nil
 }
 
 // overrideHint says how to give up the copy of a release that the store has lost.
 func (j *job) overrideHint() string {
-	return fmt.Sprintf(`To use the keys below %s as they are, release them with "apply --message", or run this sync once without --report.`, j.from())
+	local := "run this sync once with --allow-empty"
+	if d, ok := j.outputs[0].(*directory); ok {
+		local = "delete " + d.outlinePath() + " and start sync again"
+	}
+	return fmt.Sprintf(`To use the keys below %s as they are, release them with "apply --message", or %s.`, j.from(), local)
 }

@@ -22,9 +22,9 @@ import (
 // An output is a directory or a file that a job writes.
 type output interface {
 	path() string
-	mark() string         // the file that exists while the reload command has to run
-	missing() bool        // something that it has written was deleted
-	makeDirectory() error // creates the directory of the mark
+	mark() string  // the file that exists while the reload command has to run
+	missing() bool // something that it has written was deleted
+	replacer() durable.Replacer
 	undo() folder.Undo
 
 	outline() []byte              // what setOutline has stored
@@ -88,8 +88,8 @@ func (d *directory) mark() string  { return filepath.Join(d.name, ".kvorum-run")
 func (d *directory) missing() bool { return d.written != nil && folder.Missing(d.name, *d.written) }
 func (d *directory) discard()      { d.next = update{} }
 
-func (d *directory) makeDirectory() error { return d.access.MkdirAll(d.name) }
-func (d *directory) undo() folder.Undo    { return folder.DirectoryUndo(d.name) }
+func (d *directory) replacer() durable.Replacer { return d.access }
+func (d *directory) undo() folder.Undo          { return folder.DirectoryUndo(d.access, d.name) }
 
 func (d *directory) prepare(u update) (change, error) {
 	if u.lost != nil {
@@ -137,7 +137,7 @@ func (d *directory) commit() (bool, error) {
 // write writes the keys whose names are valid for files, and returns them.
 func (d *directory) write(dir string, last *folder.Folder, trial folder.Trial) (folder.Folder, folder.Changes, error) {
 	keys := d.next.keys
-	o := folder.WriteOptions{Replacer: d.next.warning(d.access), Source: d.next.sourceOfDirectory(), Trial: trial}
+	o := folder.WriteOptions{Replacer: d.next.warning(d.access), Source: d.next.sourceOfDirectory(), Trial: trial, RemembersAccess: true}
 	c, err := folder.WriteWith(o, dir, keys, last)
 	long, ok := errors.AsType[*folder.LongNames](err)
 	if !ok {
@@ -162,9 +162,9 @@ type file struct {
 	noop     bool // changes are only logged
 }
 
-func (f *file) path() string         { return f.name }
-func (f *file) makeDirectory() error { return f.access.MkdirAll(filepath.Dir(f.name)) }
-func (f *file) undo() folder.Undo    { return folder.FileUndo(f.name) }
+func (f *file) path() string               { return f.name }
+func (f *file) replacer() durable.Replacer { return f.access }
+func (f *file) undo() folder.Undo          { return folder.FileUndo(f.access, f.name) }
 
 func (f *file) mark() string {
 	return filepath.Join(filepath.Dir(f.name), "."+filepath.Base(f.name)+".kvorum-run")
@@ -177,7 +177,7 @@ func (f *file) missing() bool {
 
 func (f *file) prepare(u update) (change, error) {
 	if u.first && !f.noop {
-		durable.RemovePrepared(f.name)
+		f.access.RemovePrepared(f.name)
 	}
 	var usesKeys, usesServices bool
 	revision := u.keys.Revision // raised below if a service has changed later
@@ -201,7 +201,7 @@ func (f *file) prepare(u update) (change, error) {
 	}
 	if f.access.Holds(f.name, content) {
 		if !f.noop {
-			u.recordOrigin(f.name)
+			u.recordOrigin(f.access, f.name)
 		}
 		return nil, nil
 	}
@@ -217,14 +217,14 @@ func (f *file) prepare(u update) (change, error) {
 			return nil, cmp.Or(err, folder.ErrNoKeys)
 		}
 	}
-	if err := f.makeDirectory(); err != nil {
+	if err := f.access.MkdirAll(filepath.Dir(f.name)); err != nil {
 		return nil, err
 	}
 	r, err := u.warning(f.access).Prepare(f.name, durable.Bytes(content))
 	if err != nil {
 		return nil, fmt.Errorf("writing %s: %w", f.name, err)
 	}
-	u.recordOrigin(r.Path())
+	u.recordOrigin(f.access, r.Path())
 	if u.check != nil {
 		if r.Path() == "" {
 			return nil, fmt.Errorf("%s cannot be checked, because it is not a regular file", f.name)

@@ -65,7 +65,7 @@ func (s *syncer) prepare() (err error) {
 			IsDue: func() bool { return j.needsRepair(s.logf) },
 			Apply: func(ctx context.Context, keys *release.Snapshot) (release.Effect, error) {
 				j.err = j.update(ctx, s, keys)
-				return release.Effect{Installed: j.installed, Broken: j.unfinished}, j.err
+				return release.Effect{Installed: j.installed, Reverted: j.reverted, Broken: j.unfinished}, j.err
 			},
 			Done: func(keys *release.Snapshot, err error) (time.Duration, error) { return s.done(j, keys, err) },
 		}
@@ -153,7 +153,8 @@ func (s *syncer) done(j *job, keys *release.Snapshot, err error) (again time.Dur
 	if j.err == nil {
 		j.unfinished = err != nil // the health check has failed
 	}
-	j.err, j.attempted = err, true
+	wasWithheld := j.withheld
+	j.err, j.attempted, j.withheld = err, true, errors.Is(err, release.ErrLostRelease)
 	switch {
 	case s.once:
 	case err == nil:
@@ -164,8 +165,13 @@ func (s *syncer) done(j *job, keys *release.Snapshot, err error) (again time.Dur
 		return 0, j.failure()
 	case errors.Is(err, folder.ErrNoKeys):
 		s.logf("There are no keys below %s. %s stays unchanged until there are some.", j.from(), j.target())
-	case errors.Is(err, release.ErrLostRelease):
-		s.logf("%s stays unchanged: %v. %s", j.target(), err, j.overrideHint())
+	case j.withheld:
+		if !wasWithheld {
+			s.logf("%s stays unchanged: %v. %s", j.target(), err, j.overrideHint())
+		}
+		if !s.report { // it does not watch the releases
+			return retryInterval, nil
+		}
 	default:
 		s.logf("%v. Retrying in %v.", err, retryInterval)
 		return retryInterval, nil

@@ -1,6 +1,7 @@
 package syncdir
 
 import (
+	"context"
 	"slices"
 
 	"github.com/kvorum/kvorum/internal/format/folder"
@@ -13,16 +14,20 @@ func (j *job) trialOf(keys *release.Snapshot, number int64) folder.Trial {
 }
 
 // endTrial settles the candidate that this process or an earlier one has installed, unless the snapshot still has it. It
-// restores the previous files unless that candidate is the current release. Doing so for one that was promoted and replaced
-// in the meantime is harmless, because the update then writes the newer keys before it reloads.
-func (j *job) endTrial(keys *release.Snapshot, logf logFunc) error {
+// restores the previous files unless that candidate was promoted.
+func (j *job) endTrial(ctx context.Context, keys *release.Snapshot, logf logFunc) error {
 	var restorations []change
 	for _, o := range slices.Backward(j.outputs) { // a file may lie in the directory
-		switch pending, err := o.undo().Pending(); {
+		pending, err := o.undo().Pending()
+		isPromoted := false
+		if err == nil && pending.Release != 0 && pending == j.trialOf(keys, pending.Release) {
+			isPromoted, err = keys.WasPromoted(ctx, pending.Release)
+		}
+		switch {
 		case err != nil:
 			return err
 		case pending == folder.Trial{}, pending.Folder != j.from():
-		case pending == j.trialOf(keys, keys.Current):
+		case isPromoted:
 			if err := o.undo().Discard(); err != nil {
 				return err
 			}
@@ -32,6 +37,7 @@ func (j *job) endTrial(keys *release.Snapshot, logf logFunc) error {
 	}
 	err := j.commit(restorations)
 	j.restored = j.restored || j.installed
+	j.reverted = j.restored
 	return err
 }
 

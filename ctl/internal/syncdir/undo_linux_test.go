@@ -20,6 +20,7 @@ import (
 	sh "github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -96,6 +97,10 @@ func (h *host) tamper() {
 			create()
 		}
 	}
+	h.changeAccess()
+}
+
+func (h *host) changeAccess() {
 	h.walk(func(name string, info fs.FileInfo) {
 		if info.Mode().Type() == fs.ModeSymlink || strings.HasPrefix(info.Name(), ".") {
 			return
@@ -193,30 +198,105 @@ func TestSync_OwnerCoversOnlyNewDirectories(t *testing.T) {
 	}
 }
 
+func withHost(t *testing.T, seed uint64, test func(*testing.T, *host)) {
+	t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		h, template := &host{random: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir()}, t.TempDir()+"/template"
+		must(t, os.WriteFile(template, []byte(`{{range keys ""}}{{.Key}}={{.Value}} {{end}}`), 0o600))
+		newAgent := func(s *site) func(context.Context) {
+			h.site = s
+			return h.agent(template)
+		}
+		withSite(t, newAgent, func(t *testing.T, _ *site) { test(t, h) })
+	})
+}
+
 func TestSync_WithdrawnCandidatesLeaveNoTrace(t *testing.T) {
 	first := testenv.Seed(t)
 	for i := range testenv.ByTier[uint64](2, 12, 300) {
-		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
-			h, template := &host{random: rand.New(rand.NewPCG(first+i, 0)), dir: t.TempDir()}, t.TempDir()+"/template"
-			must(t, os.WriteFile(template, []byte(`{{range keys ""}}{{.Key}}={{.Value}} {{end}}`), 0o600))
-			newAgent := func(s *site) func(context.Context) {
-				h.site = s
-				return h.agent(template)
-			}
-			withSite(t, newAgent, func(t *testing.T, _ *site) {
-				for version := 0; version < 6; version += 2 {
-					var tried []string
-					must(t, h.try(version, func() { tried = h.contents() }))
-					h.wantSame("after a promotion", tried, h.contents())
-					h.tamper()
-					before, withdrawal := h.inventory(), withdrawals[h.random.IntN(len(withdrawals))]
-					if h.try(version+1, func() { withdrawal.do(h) }) == nil {
-						t.Fatal("the candidate was promoted")
-					}
-					h.wantSame("after "+withdrawal.name, before, h.inventory())
-					h.wantSame("at the reload after "+withdrawal.name, h.contents(), h.loaded)
+		withHost(t, first+i, func(t *testing.T, h *host) {
+			for version := 0; version < 6; version += 2 {
+				var tried []string
+				must(t, h.try(version, func() { tried = h.contents() }))
+				h.wantSame("after a promotion", tried, h.contents())
+				h.tamper()
+				before, withdrawal := h.inventory(), withdrawals[h.random.IntN(len(withdrawals))]
+				if h.try(version+1, func() { withdrawal.do(h) }) == nil {
+					t.Fatal("the candidate was promoted")
 				}
-			})
+				h.wantSame("after "+withdrawal.name, before, h.inventory())
+				h.wantSame("at the reload after "+withdrawal.name, h.contents(), h.loaded)
+			}
+		})
+	}
+}
+
+func TestSync_RollbackOfAPromotedReleaseRestoresModesAndOwners(t *testing.T) {
+	first := testenv.Seed(t)
+	for i := range testenv.ByTier[uint64](3, 12, 300) {
+		withHost(t, first+i, func(t *testing.T, h *host) {
+			access := func() (lines []string) {
+				for _, line := range h.inventory() {
+					if line, _, _ = strings.Cut(line, " inode "); !strings.Contains(line, "/.") {
+						lines = append(lines, line)
+					}
+				}
+				return lines
+			}
+			good, err := h.Publish(t.Context(), h.propose(0))
+			must(t, err)
+			time.Sleep(time.Second)
+			for version := 1; version < 3; version++ {
+				h.changeAccess()
+				before := access()
+				must(t, h.try(version, func() {}))
+				h.restart(false)
+				p, err := h.PlanRollback(t.Context(), good.Release.Number)
+				must(t, err)
+				_, err = h.Publish(t.Context(), p)
+				must(t, err)
+				time.Sleep(time.Second)
+				h.wantSame("after the rollback", before, access())
+			}
+		})
+	}
+}
+
+// The agent misses the end of the rollout, and returns to a later release that its check rejects.
+func TestSync_RestoresOnlyACandidateThatWasNotPromoted(t *testing.T) {
+	for want, isPromoted := range map[string]bool{"new": true, "good": false} {
+		dir := t.TempDir()
+		var verdict error
+		agent := func(s *site) func(context.Context) {
+			s.value = func() string {
+				value, _ := os.ReadFile(dir + "/a")
+				return string(value)
+			}
+			sy := &syncer{cmd: &cobra.Command{}, options: options{report: true, machine: "m", check: "check"}}
+			sy.cmd.SetErr(io.Discard)
+			sy.shell = &shell{output: io.Discard, logf: sy.logf}
+			must(t, sy.configure([]string{s.Prefix, dir}))
+			check := func(context.Context, string) error { return verdict }
+			return func(ctx context.Context) { _ = sy.follower.Run(sh.WithRunner(ctx, check), s.Store, s.Timeout) }
+		}
+		withSite(t, agent, func(t *testing.T, s *site) {
+			end, during := s.rollOut("new", 5*time.Second), t.TempDir()
+			s.want(time.Second, "new", false)
+			must(t, os.CopyFS(during, os.DirFS(dir)))
+			if !isPromoted {
+				(&host{site: s}).abort()
+			}
+			if err := end(); (err == nil) != isPromoted {
+				t.Fatalf("the rollout has ended with %v", err)
+			}
+			s.stop(false)
+			s.add("/c/", "b")
+			dir, verdict = during, fs.ErrInvalid
+			s.start()
+			s.want(2*time.Second, want, true)
+			all, err := machines.Client{Store: s.Store, Timeout: s.Timeout}.List(t.Context(), s.Prefix)
+			if err != nil || all.Machines[0].Release != 0 {
+				t.Errorf("the machine claims a release: %+v, %v", all, err)
+			}
 		})
 	}
 }

@@ -6,12 +6,12 @@ import "os"
 func Attribute(path, name string) string { return string(readAttributes(Resolve(path))[name]) }
 
 // SetAttribute sets an extended attribute of a regular file, if the file system and the permissions allow it.
-func SetAttribute(path, name, value string) {
+func (r Replacer) SetAttribute(path, name, value string) {
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() || Attribute(path, name) == value {
 		return
 	}
-	if f, err := os.Open(path); err == nil {
+	if f, err := r.open(path, os.O_RDONLY); err == nil {
 		setAttribute(f, name, []byte(value))
 		f.Close()
 	}

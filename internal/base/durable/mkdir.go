@@ -8,19 +8,15 @@ import (
 	"path/filepath"
 )
 
-// A tree is an *os.Root, or the whole file system.
-type tree interface {
-	Stat(name string) (fs.FileInfo, error)
-	MkdirAll(name string, mode fs.FileMode) error
-	Lchown(name string, uid, gid int) error
-}
-
-func (system) Stat(name string) (fs.FileInfo, error)        { return os.Stat(name) }
-func (system) MkdirAll(name string, mode fs.FileMode) error { return os.MkdirAll(name, mode) }
-func (system) Lchown(name string, uid, gid int) error       { return os.Lchown(name, uid, gid) }
-
 // MkdirAll creates a directory and its missing parents with the owner that r sets. Existing directories stay as they are.
-func (r Replacer) MkdirAll(name string) error { return r.mkdirAll(system{}, name) }
+func (r Replacer) MkdirAll(name string) error {
+	t, name, err := r.confine(name)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	return r.mkdirAll(t, name)
+}
 
 // MkdirAllIn is MkdirAll below a root.
 func (r Replacer) MkdirAllIn(root *os.Root, name string) error { return r.mkdirAll(root, name) }
@@ -43,4 +39,27 @@ func (r Replacer) mkdirAll(t tree, name string) error {
 		}
 	}
 	return nil
+}
+
+// MkdirWith is MkdirAllIn for a directory that gets some access, except for the owner that r sets.
+func (r Replacer) MkdirWith(root *os.Root, name string, a Access) error {
+	if err := r.mkdirAll(root, filepath.Dir(name)); err != nil {
+		return err
+	}
+	switch err := root.Mkdir(name, 0o700); {
+	case errors.Is(err, fs.ErrExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	dir, err := root.Open(name + "/.") // fails if a file has replaced it
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := r.setOwner(dir); err != nil {
+		return err
+	}
+	r.Mode = 0 // it applies only to files
+	return a.metadata(fs.ModePerm|fs.ModeSetgid|fs.ModeSticky).copyTo(dir, r)
 }

@@ -18,6 +18,8 @@ const linksMax = 40
 // A Replacer replaces the content of users' files. A file keeps its mode, owner, group, ACL and other extended
 // attributes as far as the process may set them. Its other hard links keep the old content, because writing through
 // them would be neither atomic nor safe for backups that consist of links.
+//
+// The user with UID cannot redirect root's writes with symbolic links; see confine.
 type Replacer struct {
 	// Mode, UID and GID, unless they are zero, override those of a replaced file and the defaults of a new one.
 	Mode     fs.FileMode
@@ -68,7 +70,7 @@ type Prepared struct {
 	staged *Staged
 
 	// Without staged: a file that is not regular, such as a device, and what Commit writes to it.
-	name  string
+	open  func() (*os.File, error)
 	write func(io.Writer) error
 }
 
@@ -76,17 +78,17 @@ type Prepared struct {
 func (r Replacer) Prepare(name string, write func(io.Writer) error) (*Prepared, error) {
 	switch info, err := os.Stat(name); {
 	case err == nil && !info.Mode().IsRegular():
-		return &Prepared{name: name, write: write}, nil
+		open := func() (*os.File, error) { return r.open(name, os.O_WRONLY|os.O_TRUNC) }
+		return &Prepared{open: open, write: write}, nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist): // the kernel may forbid following a link
 		return nil, err
 	}
-	name = Resolve(name)
-	root, err := os.OpenRoot(filepath.Dir(name))
+	root, name, err := r.OpenParent(name)
 	if err != nil {
 		return nil, err
 	}
 	// The temporary name is unique, because another command may write the same file.
-	s, err := r.Stage(root, filepath.Base(name), tempPrefix(name)+rand.Text(), write)
+	s, err := r.Stage(root, name, tempPrefix(name)+rand.Text(), write)
 	if err != nil {
 		root.Close()
 		return nil, err
@@ -127,7 +129,7 @@ func (p *Prepared) Path() string {
 // Commit replaces the file durably.
 func (p *Prepared) Commit() error {
 	if p.staged == nil {
-		f, err := os.OpenFile(p.name, os.O_WRONLY|os.O_TRUNC, 0)
+		f, err := p.open()
 		if err != nil {
 			return err
 		}
@@ -153,12 +155,16 @@ func (p *Prepared) Discard() {
 
 // RemovePrepared removes the temporary files that a crash has left beside a file. They are harmless, so errors are
 // ignored.
-func RemovePrepared(name string) {
-	name = Resolve(name)
-	entries, _ := os.ReadDir(filepath.Dir(name))
+func (r Replacer) RemovePrepared(name string) {
+	root, name, err := r.OpenParent(name)
+	if err != nil {
+		return
+	}
+	defer root.Close()
+	entries, _ := fs.ReadDir(root.FS(), ".")
 	for _, entry := range entries {
 		if unique, ok := strings.CutPrefix(entry.Name(), tempPrefix(name)); ok && !strings.Contains(unique, "-") {
-			_ = os.Remove(filepath.Join(filepath.Dir(name), entry.Name()))
+			_ = root.Remove(entry.Name())
 		}
 	}
 }

@@ -24,10 +24,17 @@ type Staged struct {
 // Stage creates the file temp as the replacement of the file name. Both lie below root. A symbolic link is replaced,
 // not followed.
 func (r Replacer) Stage(root *os.Root, name, temp string, write func(io.Writer) error) (*Staged, error) {
+	return r.StageWith(root, name, temp, nil, write)
+}
+
+// StageWith is Stage for a file that had some access before it was deleted. former may be nil, and is ignored if the file exists.
+func (r Replacer) StageWith(root *os.Root, name, temp string, former *Access, write func(io.Writer) error) (*Staged, error) {
 	path := filepath.Join(root.Name(), name)
 	var old *metadata
 	if info, err := root.Lstat(name); err == nil {
 		old = readMetadata(path, info)
+	} else if former != nil {
+		old = former.metadata(fs.ModePerm)
 	}
 	inherits := old != nil && old.mode.IsRegular()
 	// The mode is never more permissive than the final one, because a process that opens the file can read it later.

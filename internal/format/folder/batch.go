@@ -21,7 +21,8 @@ const stagedPrefix = ".kvorum-staged-"
 type batch struct {
 	root     *os.Root
 	replacer durable.Replacer
-	each     bool // sync each file when it is written, instead of the whole file system
+	each     bool                         // sync each file when it is written, instead of the whole file system
+	former   map[keyPlace]*durable.Access // see deletedFile
 	staged   []*durable.Staged
 }
 
@@ -41,7 +42,7 @@ func (b *batch) stage(file string, content []byte) error {
 		return err
 	}
 	temp := path.Join(path.Dir(file), stagedPrefix+rand.Text())
-	s, err := b.replacer.Stage(b.root, file, temp, durable.Bytes(content))
+	s, err := b.replacer.StageWith(b.root, file, temp, b.former[placeOf(file)], durable.Bytes(content))
 	if err != nil {
 		return err
 	}
@@ -88,10 +89,10 @@ func replaceDurably(root *os.Root, file string, content []byte) error {
 	return durable.SyncDir(filepath.Join(root.Name(), path.Dir(file)))
 }
 
-// WriteNote replaces a hidden file beside StateFile, unless it already has the content. It follows no symbolic link, because the
-// directory may belong to another user.
-func WriteNote(dir, name string, content []byte) error {
-	root, err := os.OpenRoot(dir)
+// WriteNote replaces a hidden file beside StateFile, unless it already has the content. r is that of the directory's
+// other files; its mode and owner do not apply.
+func WriteNote(r durable.Replacer, dir, name string, content []byte) error {
+	root, err := r.OpenRoot(dir)
 	if err != nil {
 		return err
 	}

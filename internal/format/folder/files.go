@@ -48,6 +48,8 @@ type WriteOptions struct {
 	Replacer durable.Replacer // for the mode, the owner and warnings
 	Source   lineage.Source   // of the files in the directory; it decides whether a folder without keys deletes them
 	Trial    Trial            // unless it is zero, DirectoryUndo can take the changes back
+
+	RemembersAccess bool // a deleted file that returns gets its former mode and owner; see deletedFile
 }
 
 // WriteWith is Write with options.
@@ -59,7 +61,7 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 	if err := o.Replacer.MkdirAll(dir); err != nil {
 		return c, err
 	}
-	root, err := os.OpenRoot(dir)
+	root, err := o.Replacer.OpenRoot(dir)
 	if err != nil {
 		return c, err
 	}
@@ -97,7 +99,7 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 	mine := slices.Sorted(maps.Keys(wanted))
 	obsolete := slices.DeleteFunc(slices.Clone(old), func(file string) bool { return wanted[file] })
 
-	undo, err := DirectoryUndo(dir).begin(root, o.Trial)
+	undo, err := DirectoryUndo(o.Replacer, dir).begin(root, o.Trial)
 	if err == nil {
 		err = undo.save(slices.Concat([]string{StateFile}, directoriesOf(obsolete), obsolete))
 	}
@@ -124,6 +126,13 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 	if err := checkCase(root, mine); err != nil {
 		return c, err
 	}
+	b := batch{root: root, replacer: o.Replacer, each: !canSyncFiles}
+	defer b.discard()
+	if o.RemembersAccess {
+		if err := b.rememberAccess(undo, append(directoriesOf(obsolete), obsolete...)); err != nil {
+			return c, err
+		}
+	}
 	for _, file := range obsolete {
 		if err := mark(); err != nil {
 			return c, err
@@ -135,8 +144,6 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 		}
 	}
 	removeEmpty(root, undo, obsolete, mine)
-	b := batch{root: root, replacer: o.Replacer, each: !canSyncFiles}
-	defer b.discard()
 	outdated := slices.DeleteFunc(f.Names(), func(key string) bool {
 		file, value := files[key], f.Keys[key].Value
 		isKnown := written[key] == file && bytes.Equal(last.Keys[key].Value, value) && untouched(root, file, len(value), since)
@@ -165,6 +172,9 @@ func (b *batch) replace(undo *journal, f Folder, keys []string, files map[string
 		paths[i] = files[key]
 	}
 	if err := undo.save(directoriesOf(paths)); err != nil {
+		return 0, err
+	}
+	if err := b.recreateDirectories(directoriesOf(paths)); err != nil {
 		return 0, err
 	}
 	for _, key := range keys {

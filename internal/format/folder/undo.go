@@ -32,6 +32,8 @@ import (
 type Undo struct {
 	dir, name string // the hidden directory is name in dir
 	file      string // in dir; "" for the whole directory
+
+	openDir func() (*os.Root, error)
 }
 
 // A Trial identifies the candidate whose changes an Undo holds. The zero value is none.
@@ -44,12 +46,17 @@ type Trial struct {
 const undoName, undoIndex = ".kvorum-undo", ".index"
 
 // DirectoryUndo returns the Undo of a directory, which WriteWith fills.
-func DirectoryUndo(dir string) Undo { return Undo{dir: dir, name: undoName} }
+func DirectoryUndo(r durable.Replacer, dir string) Undo {
+	return Undo{dir: dir, name: undoName, openDir: func() (*os.Root, error) { return r.OpenRoot(dir) }}
+}
 
 // FileUndo returns the Undo of a single file, which SaveFile fills. It follows symbolic links.
-func FileUndo(name string) Undo {
-	name = durable.Resolve(name)
-	return Undo{filepath.Dir(name), "." + filepath.Base(name) + undoName, filepath.Base(name)}
+func FileUndo(r durable.Replacer, name string) Undo {
+	dir, file := filepath.Split(durable.Resolve(name))
+	return Undo{dir: dir, name: "." + file + undoName, file: file, openDir: func() (*os.Root, error) {
+		root, _, err := r.OpenParent(name)
+		return root, err
+	}}
 }
 
 // A journal is an open Undo. Its exported fields are the format of the index, which later versions must keep reading.
@@ -88,7 +95,7 @@ func (u Undo) begin(root *os.Root, t Trial) (*journal, error) {
 }
 
 func (u Undo) locked(do func(*os.Root) error) error {
-	root, err := os.OpenRoot(u.dir)
+	root, err := u.openDir()
 	if err != nil {
 		return err
 	}
@@ -146,7 +153,7 @@ func (u Undo) Discard() error { return u.withJournal((*journal).discard) }
 func (u Undo) Restore() (changed bool, err error) {
 	err = u.withJournal(func(j *journal) error {
 		paths := slices.Sorted(maps.Keys(j.Paths)) // a directory precedes its content
-		changed = slices.ContainsFunc(paths, func(name string) bool { return name != StateFile })
+		changed = slices.ContainsFunc(paths, func(name string) bool { return name != StateFile && name != deletedFile })
 		if s, _ := readState(j.root); u.file == "" && s.Files != nil { // without a state, nothing was staged
 			removeStaged(j.root, strings.Split(*s.Files, "\n"))
 		}

@@ -6,9 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
-// The index is that of version 0.9.0, which every later version must read.
+// The index has the format of commit 709e6f31, which every later version must read.
 const storedIndex = `{"trial":{"folder":"c","history":"h","release":2},"paths":{".kvorum.yaml":1,"a":5,"d":2,"d/x":3,"e":0,"e/y":0}}`
 
 func TestUndo_ContinuesARestorationAfterACrash(t *testing.T) {
@@ -25,7 +27,7 @@ func TestUndo_ContinuesARestorationAfterACrash(t *testing.T) {
 		if err := errors.Join(first, second, err); err != nil || string(index) != storedIndex {
 			t.Fatalf("the index is %s: %v", index, err)
 		}
-		if changed, err := DirectoryUndo(dir).Restore(); !changed || err != nil {
+		if changed, err := DirectoryUndo(durable.Replacer{}, dir).Restore(); !changed || err != nil {
 			t.Fatalf("after %d moves, Restore returns %v, %v", done, changed, err)
 		}
 		entries, _ := os.ReadDir(dir)

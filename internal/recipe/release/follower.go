@@ -99,6 +99,7 @@ type Target struct {
 	Kept Outline // of the data that an earlier process has left
 
 	participant *Participant // nil if it ignores releases
+	plain       *plainReader // nil unless it does, and has prefixes
 
 	// Owned by Run.
 	attempted bool
@@ -117,6 +118,7 @@ type Target struct {
 // An Effect is what a call of Target.Apply has done, also if it has failed.
 type Effect struct {
 	Installed bool // this call has replaced or reloaded something
+	Reverted  bool // all that it has installed is the state before a candidate
 	Broken    bool // after an error: the last state that worked is no longer intact
 }
 
@@ -139,9 +141,15 @@ func (f *Follower) Touch(t *Target, delay time.Duration) { f.source.touch(t, del
 // after a panic. The timeout limits each request.
 func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Duration) error {
 	for _, t := range f.Targets {
-		if !f.IgnoresReleases && len(t.Prefixes) > 0 {
-			t.participant = Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}.Participant(f.Machine)
-			t.held.outline = t.Kept
+		if len(t.Prefixes) == 0 {
+			continue
+		}
+		t.held.outline = t.Kept
+		folder := Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}
+		if f.IgnoresReleases {
+			t.plain = &plainReader{folder: folder}
+		} else {
+			t.participant = folder.Participant(f.Machine)
 		}
 	}
 	if f.reporter == nil {
@@ -231,6 +239,9 @@ func (t *Target) selects(key string) bool { return t.Selects == nil || t.Selects
 // selectRelease lays the changes of a candidate, or of a partly written release, over a snapshot. It returns false if
 // the target must take another snapshot later.
 func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
+	if t.plain != nil {
+		s.head = t.plain.headFor(ctx, s, t.held)
+	}
 	if t.participant == nil {
 		return true
 	}
@@ -300,8 +311,8 @@ func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool
 	if effect.Installed {
 		t.hasPassed = false
 	}
-	if t.participant != nil && (effect.Installed || err == nil) {
-		t.participant.installed = s.Release
+	if t.participant != nil {
+		t.participant.noteEffect(s.Selection, effect, err)
 	}
 	if err == nil && !s.IsCandidate() {
 		t.held.outline = s.Outline

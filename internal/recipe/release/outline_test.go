@@ -9,15 +9,21 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-// The samples have what version 0.9.0 has added, which every later version must read.
+// The samples have what version 0.9.0 has added in commits 709e6f31 and 8014be38, which every later version must read.
 func TestStoredOutlineHeadAndDeparture_RemainReadable(t *testing.T) {
 	const sample = `{"history":"01000000000000000000000000000000","keys":[3140320430]}`
 	keys := map[string][]byte{"/c/a": nil}
 	equal(t, string(encode(outlineOf(lineage.ID{1}, keys))), sample)
+	var o Outline
+	must(t, json.Unmarshal([]byte(sample), &o))
+	equal(t, string(encode(o)), sample)
 	var h head
 	must(t, json.Unmarshal([]byte(`{"current":1,"drift_only":true}`), &h))
 	equal(t, h.hasRelease(), false)
-	equal(t, string(encode(attempt{Changes: "x", Departed: true})), `{"changes":"x","departed":true}`)
+	var a attempt
+	must(t, json.Unmarshal([]byte(`{"changes":"x","departed":true}`), &a))
+	equal(t, a.Departed, true)
+	equal(t, string(encode(a)), `{"changes":"x","departed":true}`)
 }
 
 func TestOutline_SamplesALargeFolder(t *testing.T) {

@@ -114,6 +114,7 @@ type Participant struct {
 	// Owned by the caller of Select and Record.
 	hasSelected bool
 	installed   int64 // the release that is in use, whether or not it works
+	base        int64 // the last such release that was not a candidate; 0: unknown
 	trial       machines.Trial
 	pages       []blob // the pages from which changes was loaded
 	changes     map[string][]byte
@@ -354,6 +355,19 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 		p.pages, p.changes = d.pages, changes
 	}
 	return Selection{d.assignment, s.head, p.changes}, nil
+}
+
+// noteEffect updates the installed release after an attempt to apply a selection.
+func (p *Participant) noteEffect(s Selection, e Effect, err error) {
+	switch {
+	case err != nil && e.Reverted:
+		p.installed = p.base
+	case err != nil && !e.Installed:
+	case s.IsCandidate():
+		p.installed = s.Release
+	default:
+		p.installed, p.base = s.Release, s.Release
+	}
 }
 
 // Record adds the result of applying a selection to a report. If a candidate has failed, the caller must call Select

@@ -118,3 +118,16 @@ func (s *Snapshot) Keeps(ctx context.Context, recorded lineage.Source) (bool, er
 		return false, nil
 	})
 }
+
+// WasPromoted reports whether an earlier candidate of the snapshot's store has been promoted. It makes a request only if a
+// later release is current. A candidate whose record is gone or may not be read counts as withdrawn.
+func (s *Snapshot) WasPromoted(ctx context.Context, number int64) (bool, error) {
+	if number >= s.Current {
+		return number == s.Current, nil
+	}
+	r, _, err := Folder{Store: s.store, Prefix: s.target.Folder(), Timeout: s.timeout}.readRecord(ctx, number)
+	if err != nil && !isDenial(err) {
+		return false, fmt.Errorf("checking whether release %d was promoted: %w", number, err)
+	}
+	return r.Status == Released, nil
+}

@@ -1,0 +1,75 @@
+package syncdir
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// The sample and its two places are those of commit 709e6f31, which every later version must read.
+func TestStoredOutline_RemainsReadable(t *testing.T) {
+	const sample = `{"history":"01000000000000000000000000000000","keys":[3140320430]}`
+	check := func(o output) {
+		got := (&job{outputs: []output{o}}).loadOutline()
+		if got.Lineage != (lineage.ID{1}) || !slices.Equal(got.Keys, []uint32{3140320430}) {
+			t.Errorf("%s has the outline %v", o.path(), got)
+		}
+	}
+	dir := t.TempDir()
+	must(t, os.WriteFile(dir+"/.kvorum-release", []byte(sample), 0o600))
+	check(&directory{name: dir})
+	must(t, os.WriteFile(dir+"/conf", nil, 0o600))
+	durable.Replacer{}.SetAttribute(dir+"/conf", "user.kvorum.release", sample)
+	if durable.Attribute(dir+"/conf", "user.kvorum.release") == "" {
+		t.Skip("the file system has no extended attributes")
+	}
+	check(&file{name: dir + "/conf"})
+}
+
+func TestSync_KeepsALostReleaseWithoutReports(t *testing.T) {
+	for name, accept := range map[string]func(s *site, dir string){
+		"most keys return":         func(s *site, _ string) { s.write(kv.Put("/c/b", nil, 0)) },
+		"a release changes no key": func(s *site, _ string) { s.add("/c/") },
+		"the operator overrides it": func(s *site, dir string) {
+			must(s.t, os.Remove(filepath.Join(dir, outlineFile)))
+			s.restart(false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			agent := func(s *site) func(context.Context) {
+				sy := &syncer{cmd: &cobra.Command{}}
+				sy.cmd.SetErr(io.Discard)
+				must(s.t, sy.configure([]string{s.Prefix, dir}))
+				return func(ctx context.Context) { _ = sy.follower.Run(ctx, s.Store, s.Timeout) }
+			}
+			withSite(t, agent, func(t *testing.T, s *site) {
+				want := func(value string) {
+					t.Helper()
+					time.Sleep(2*retryInterval + time.Second/3)
+					if got, _ := os.ReadFile(dir + "/a"); string(got) != value {
+						t.Fatalf("the machine has %q, want %q", got, value)
+					}
+				}
+				s.add("/c/", "b", "c")
+				want("good")
+				s.replace("stray", 0)
+				want("good")
+				s.restart(true)
+				want("good")
+				accept(s, dir)
+				want("stray")
+			})
+		})
+	}
+}
