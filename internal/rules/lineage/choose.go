@@ -15,7 +15,8 @@ type Choice struct {
 	Lineage
 
 	// Provisional means that the client has taken the only lineage on offer, without the evidence of a majority or of
-	// descent. That may be a retired member or a standby, which has a quorum of its own. So a majority can still overrule it.
+	// descent. That may be a retired member or a standby, which has a quorum of its own. So a majority can still overrule it,
+	// unless that is a copy of the client's cluster.
 	Provisional bool
 }
 
@@ -40,10 +41,12 @@ func Choose(own Choice, votes []Vote, configured int) Choice {
 	if works && !own.Provisional {
 		return own
 	}
-	if l, ok := t.majority(own.Lineage, configured); ok {
+	switch l, ok := t.majority(own.Lineage, configured); {
+	case ok && works && l.succeeds(own.Lineage): // a restored copy lacks the client's latest writes
+		return own
+	case ok:
 		return Choice{Lineage: l}
-	}
-	if works {
+	case works:
 		return own
 	}
 

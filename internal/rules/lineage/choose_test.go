@@ -86,6 +86,18 @@ func TestChoose_LetsAMajorityCorrectOnlyAProvisionalChoice(t *testing.T) {
 	}
 }
 
+func TestChoose_KeepsAProvisionalChoiceBesideItsRestoredCopy(t *testing.T) {
+	member := Vote{Lineage: Lineage{ID: ID{1}}, HasQuorum: true}
+	restored := Vote{Lineage: Lineage{ID: ID{2}, Ancestors: []Ancestor{{ID: member.ID}}}, HasQuorum: true}
+	own := Choose(Choice{}, []Vote{member}, 3)
+	for _, want := range []ID{member.ID, restored.ID} {
+		if own = Choose(own, []Vote{member, restored, restored}, 3); own.ID != want {
+			t.Errorf("chose %v beside %v", own, member)
+		}
+		member.HasQuorum = false
+	}
+}
+
 // A site is the servers at the endpoints of one client, and the cluster that their operator means it to use.
 type site struct {
 	*rand.Rand
