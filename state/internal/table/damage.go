@@ -176,12 +176,16 @@ func (t *disk) unreadable(path string, err error) error {
 
 // corrupt handles corruption that Pebble has found. It runs on the goroutine that reads, which
 // may be that of a client's request, so it must not block.
-func (t *disk) corrupt(info pebble.DataCorruptionInfo) {
-	err := t.unreadable(info.Path, info.Details)
+func (t *disk) corrupt(info pebble.DataCorruptionInfo) { _ = t.damaged(info.Path, info.Details) }
+
+// damaged is unreadable for corruption, which also fails the table.
+func (t *disk) damaged(path string, cause error) error {
+	err := t.unreadable(path, cause)
 	if t.opts.Damaged == nil {
 		t.failed.set(err)
 	}
 	t.failed.err.CompareAndSwap(nil, &err) // a compaction that fails for this reason does not call Broken
+	return err
 }
 
 func (t *disk) KeepOpen() error {

@@ -26,7 +26,7 @@ const directBytes = 256 << 10
 //   - it contains no deletions, and
 //   - the snapshot contains its last row.
 //
-// Pebble reads everything else. It also takes over if a file cannot be read, and reports any damage.
+// Pebble reads everything else. It also takes over if a file cannot be read, unless that file is known to be damaged.
 func (s *diskSnapshot) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	return s.ScanFiles(from, to, visit, nil)
 }
@@ -54,7 +54,10 @@ func (s *diskSnapshot) ScanFiles(from, to []byte, visit func(key, value []byte) 
 			return err
 		}
 		knob.TableDirect.Reach()
-		s.scanFile(f, &c)
+		// After a wrong checksum, Pebble searches the block for a flipped bit, which can take minutes. It must not do so again.
+		if err := s.scanFile(f, &c); pebble.IsCorruptionError(err) {
+			return s.table.damaged(s.table.path(fileName(f.FileNum)), err)
+		}
 		if c.stopped {
 			return nil
 		}
@@ -89,22 +92,25 @@ func (c *scanCursor) scanTo(r pebble.Reader, to []byte) error {
 
 var errLeaveFile = errors.New("table: end of direct scan")
 
-// scanFile passes as many rows of an isolated file as it can, possibly none. It ignores errors, because the caller
-// continues at the cursor with Pebble.
-func (s *diskSnapshot) scanFile(info pebble.TableInfo, c *scanCursor) {
-	if _, found, _ := s.Get(info.Largest.UserKey); !found || s.passWhole(info, c) {
-		return
+// scanFile passes as many rows of an isolated file as it can, possibly none. The caller can then
+// continue at the cursor with Pebble.
+func (s *diskSnapshot) scanFile(info pebble.TableInfo, c *scanCursor) error {
+	if _, found, _ := s.Get(info.Largest.UserKey); !found {
+		return nil
+	}
+	if passed, err := s.passWhole(info, c); passed || pebble.IsCorruptionError(err) {
+		return err
 	}
 	f, err := rowfile.OpenScan(s.table.opts.FS, s.table.path(fileName(info.FileNum)))
 	if err != nil { // a compaction may have replaced it
-		return
+		return err
 	}
 	defer f.Close()
 	deletesRanges := false
 	if err := f.Deleted(func(_, _ []byte) { deletesRanges = true }); err != nil || deletesRanges {
-		return
+		return err
 	}
-	_ = f.Rows(func(key, value []byte, deleted bool) error {
+	return f.Rows(func(key, value []byte, deleted bool) error {
 		if bytes.Compare(key, c.next) < 0 {
 			return nil
 		}
@@ -116,23 +122,23 @@ func (s *diskSnapshot) scanFile(info pebble.TableInfo, c *scanCursor) {
 }
 
 // passWhole passes the content of an isolated file if it can, and reports whether it did.
-func (s *diskSnapshot) passWhole(info pebble.TableInfo, c *scanCursor) bool {
+func (s *diskSnapshot) passWhole(info pebble.TableInfo, c *scanCursor) (bool, error) {
 	t := s.table
 	if c.file == nil || bytes.Compare(c.next, info.Smallest.UserKey) > 0 {
-		return false
+		return false, nil
 	}
 	if int64(info.Size) > 2*t.fileBytes() { // earlier versions wrote larger files, which would take too much memory
-		return false
+		return false, nil
 	}
 	// The file is verified before its first byte is passed. Damage is thus found here, where it can be repaired.
 	content, err := rowfile.ReadPlain(t.opts.FS, t.path(fileName(info.FileNum)), int(info.Size), c.content)
 	if err != nil {
-		return false
+		return false, err
 	}
 	c.content = content
 	c.next = append(append(c.next[:0], info.Largest.UserKey...), 0)
 	c.stopped = !c.file(content)
-	return true
+	return true, nil
 }
 
 // isolatedFiles returns the files from SplitKey on whose rows no memtable or other file deletes or interleaves,

@@ -145,6 +145,11 @@ func TestSnapshotScan_ReportsDamage(t *testing.T) {
 	if err := snapshotOf(t, w).Scan(nil, []byte{0xff}, visitAll); err == nil || !reported.Load() {
 		t.Errorf("error %v, damage reported: %t", err, reported.Load())
 	}
+	reported.Store(false)
+	err = snapshotOf(t, w).ScanFiles(nil, []byte{0xff}, visitAll, func([]byte) bool { return true })
+	if err == nil || !reported.Load() {
+		t.Errorf("with whole files: error %v, damage reported: %t", err, reported.Load())
+	}
 }
 
 // BenchmarkScan reads 100,000 rows through Pebble, and directly.

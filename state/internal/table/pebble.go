@@ -311,6 +311,11 @@ func (t *disk) pebbleOptions() *pebble.Options {
 	p.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
 	p.Experimental.SpanPolicyFunc = t.spanPolicy
 	p.Experimental.ReadSamplingMultiplier = -1 // no compactions because of reads: random reads are rare
+
+	// Direct reads and snapshots use whole files, which must be neither virtual nor refer to blob files.
+	p.Experimental.IngestSplit = func() bool { return false }
+	p.Experimental.EnableDeleteOnlyCompactionExcises = func() bool { return false }
+	p.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return pebble.ValueSeparationPolicy{} }
 	return p
 }
 
