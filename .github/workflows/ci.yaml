@@ -42,4 +42,4 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version-file: .go-version
-      - run: CGO_ENABLED=0 go run golang.org/x/vuln/cmd/govulncheck@latest ./...
+      - run: CGO_ENABLED=0 go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./... # a later one may require a newer Go
