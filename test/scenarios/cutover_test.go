@@ -89,3 +89,19 @@ func TestSync_StartsDuringAnOutage(t *testing.T) {
 		wait.For(t, "the file", func() bool { return errorOf(os.Stat(filepath.Join(dir, "a"))) == nil })
 	})
 }
+
+func TestLock_WaitsForeverForAClusterThatIsDown(t *testing.T) {
+	t.Setenv("XDG_STATE_HOME", t.TempDir())
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		m := c.members[0]
+		m.kill()
+		defer m.startCommand("lock", "l", "--wait=forever")()
+		defer m.startCommand("elect", "l", "me", "--wait=forever", "--user=app:secret")()
+		time.Sleep(30 * time.Second)
+		m.start()
+		wait.For(t, "both entries", func() bool {
+			r, err := c.all.Get(within(t), "l/", clientv3.WithPrefix())
+			return err == nil && r.Count == 2
+		})
+	})
+}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -42,7 +41,8 @@ command, KVORUM_LOCK_TOKEN is a fencing token that increases with each holder, a
 KVORUM_LOCK_FENCE is the value for "put --fence" and "del --fence". ETCD_LOCK_KEY
 and ETCD_LOCK_REV are set as by etcdctl; do not compare the latter with a token.
 
-The exit code is that of the command, or 75 if --wait times out.`
+The exit code is that of the command, or 75 if --wait times out. If the cluster is
+unavailable at the start, {{program}} fails, except with "--wait forever".`
 
 // Holder is one run of lock or elect.
 type Holder struct {
@@ -75,11 +75,11 @@ func (w *waitFlag) String() string {
 }
 
 func (w *waitFlag) Set(text string) error {
-	d, err := when.ParseDuration(text)
-	if err != nil || d < 0 {
-		return errors.New("must be 0, a number of seconds, or a duration such as 5m")
+	var d cli.Wait
+	if err := d.Set(text); err != nil {
+		return err
 	}
-	w.limit = &d
+	w.limit = new(time.Duration(d))
 	return nil
 }
 
@@ -138,25 +138,32 @@ func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store)
 	if len(h.Command) > 0 {
 		r.Client.Command = filepath.Base(h.Command[0]) // arguments may contain secrets
 	}
-	held, err := awaitLock(ctx, cmd, s, r)
+	held, err := h.awaitLock(ctx, cmd, s, r)
 	if errors.As(err, new(*lock.BusyError)) {
 		return nil, &exit.Failure{Code: exitBusy, Err: err}
 	}
 	return held, err
 }
 
+// isPatient reports whether the command also waits for a cluster that is unavailable at its start. Otherwise it fails then:
+// scripts rely on that exit code, and the runs of a cron job must not pile up.
+func (h *Holder) isPatient() bool { return h.wait.limit != nil && *h.wait.limit == lock.Forever }
+
 // outlasts reports whether the command waits for the lock although it could not log in.
 func (h *Holder) outlasts(err error) bool {
+	if h.isPatient() {
+		return cli.NoResponse(err) || failover.Transient(err)
+	}
 	return failover.Misdirected(err) && (h.wait.limit == nil || *h.wait.limit > 0)
 }
 
 // awaitLock is lock.Hold, but starts over if a cutover or an outage has cost the request its place in line.
-func awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Store, r lock.Request) (*lock.Held, error) {
+func (h *Holder) awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Store, r lock.Request) (*lock.Held, error) {
 	var interrupted time.Time // of the last transient error
 	var causes outage.Causes
 	r.Retrying = func(err error) {
 		interrupted = time.Now()
-		if failover.Misdirected(err) && causes.Add(err) { // at a wrong endpoint, this wait never ends
+		if (h.isPatient() || failover.Misdirected(err)) && causes.Add(err) { // at a wrong endpoint, this wait never ends
 			fmt.Fprintf(cli.Diagnostics(cmd), "Waiting: %s.\n", status.Convert(err).Message())
 		}
 	}
@@ -170,8 +177,8 @@ func awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Store, r lock.Re
 			// The lease has expired. Without a recent error, an operator has removed the entry.
 		case !failover.Transient(err):
 			return held, err
-		case interrupted.IsZero() && !failover.Misdirected(err):
-			return nil, err // scripts rely on the exit code for a cluster that has never responded
+		case interrupted.IsZero() && !failover.Misdirected(err) && !h.isPatient():
+			return nil, err
 		default:
 			r.Retrying(err)
 		}
