@@ -65,7 +65,8 @@ func withHost(r services.Registration, local string) services.Registration {
 
 // localAddress returns the address from which this machine reaches the members. The route to them decides, because the connection
 // may lead to a local proxy, for example on a container bridge. Members may advertise addresses that are valid only on their own
-// machines, however. The result is then the address of the connection.
+// machines, however. The result is then the address of the connection. If that is loopback too, but a member advertises
+// 0.0.0.0, it serves other machines from this one.
 func localAddress(ctx context.Context, conn grpc.ClientConnInterface, timeout time.Duration) (netip.Addr, error) {
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -81,7 +82,34 @@ func localAddress(ctx context.Context, conn grpc.ClientConnInterface, timeout ti
 	if local, ok := used.LocalAddr.(*net.TCPAddr); ok && reachable(local.AddrPort().Addr()) {
 		return local.AddrPort().Addr().Unmap(), nil
 	}
+	if own := ownAddresses(); len(own) == 1 && slices.ContainsFunc(list.Members, advertisesWildcard) {
+		return own[0], nil
+	}
 	return route, nil
+}
+
+func advertisesWildcard(m *pb.Member) bool {
+	return slices.ContainsFunc(m.ClientURLs, func(text string) bool {
+		u, err := url.Parse(text)
+		return err == nil && net.ParseIP(u.Hostname()).IsUnspecified()
+	})
+}
+
+// ownAddresses returns the IPv4 addresses of the running interfaces that other machines can use, as far as they are known.
+func ownAddresses() (own []netip.Addr) {
+	interfaces, _ := net.Interfaces()
+	for _, in := range interfaces {
+		if in.Flags&net.FlagRunning == 0 {
+			continue
+		}
+		all, _ := in.Addrs()
+		for _, a := range all {
+			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && p.Addr().IsGlobalUnicast() {
+				own = append(own, p.Addr())
+			}
+		}
+	}
+	return own
 }
 
 // isAssigned reports whether an interface of this machine has an address. It returns true if that is unknown.

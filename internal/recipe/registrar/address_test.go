@@ -78,3 +78,12 @@ func TestAwaitNewAddress_AsksOnlyAfterTheLossAndSkipsLoopback(t *testing.T) {
 		}
 	})
 }
+
+func TestLocalAddress_BesideAMemberWithAWildcardIsTheOnlyOneOfTheMachine(t *testing.T) {
+	want := "127.0.0.1"
+	if own := ownAddresses(); len(own) == 1 {
+		want = own[0].String()
+	}
+	t.Logf("the machine has %v", ownAddresses())
+	checkLocalAddress(t, "127.0.0.1", "http://0.0.0.0:1", want)
+}
