@@ -261,7 +261,20 @@ func (ss *serverStream) awaitMessage() (int, error) {
 			}
 			return 0, io.EOF
 		}
+		if err := s.cond.interruption; err != nil {
+			return 0, err
+		}
 		s.awaitData()
+	}
+}
+
+// InterruptReceive makes RecvMsg fail the call with an error instead of waiting for the client. Any goroutine may call it.
+func (t *transportStream) InterruptReceive(err error) {
+	t.c.mu.Lock()
+	defer t.c.mu.Unlock()
+	if t.cond != nil {
+		t.cond.interruption = err
+		t.cond.toReceive.Broadcast()
 	}
 }
 

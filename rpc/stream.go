@@ -61,6 +61,7 @@ type stream struct {
 // conditions wake the handler of a stream.
 type conditions struct {
 	toReceive, toSend sync.Cond // both use c.mu
+	interruption      error     // see InterruptReceive; guarded by c.mu
 }
 
 // waitForClient has to be called before a handler waits for the client. The handler need not look at

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -46,6 +47,7 @@ type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.Lea
 // last renewal: many clients keep all their leases alive on one stream. Responses
 // have the order of the requests.
 func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
+	defer interruptWithoutLeader(stream.Context())()
 	var received rpc.Messages
 	var ids []state.LeaseID
 	for {
@@ -85,6 +87,16 @@ func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 			return err
 		}
 	}
+}
+
+// interruptWithoutLeader ends a wait in RecvMsg when the gate cancels a stream that requires a leader.
+func interruptWithoutLeader(ctx context.Context) (stop func() bool) {
+	call, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ InterruptReceive(error) })
+	return context.AfterFunc(ctx, func() {
+		if cause := context.Cause(ctx); ok && cause == fault.NoLeader {
+			call.InterruptReceive(cause)
+		}
+	})
 }
 
 func (s lease) keepAllAlive(stream keepAliveStream, ids []state.LeaseID) error {
