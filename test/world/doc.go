@@ -21,6 +21,7 @@
 // both teams also use etcd's client, the JSON gateway, /api/v1 and the v2 API, at each member and at the proxy. Releases
 // and edits of the folder are generated too, and each machine must end up with exactly its keys. The seed draws the stages,
 // approvals, tolerance and retries of each release, and how its services start or fail. pipeline.expect computes the outcome.
+// In half of the runs, a second pipeline writes an outer folder or the root between the bursts.
 //
 // Other programs renew their leases late, irregularly or one after the other. None may end early, or over a second late.
 //

@@ -17,7 +17,8 @@ const (
 	shopUser = "shop"
 
 	keysPrefix      = "/shop/keys/"
-	folderPrefix    = "/shop/config/"
+	outerPrefix     = "/shop/eu/" // see withOuterFolder
+	folderPrefix    = outerPrefix + "config/"
 	subfolderPrefix = folderPrefix + "team/" // it has releases of its own
 	queueName       = "shop-jobs"
 	lockName        = "shop-lock"

@@ -353,11 +353,15 @@ func applyAndWait(w *world, _ string, _ time.Duration) {
 		user = shopUser
 	}
 	file := fmt.Sprintf(`{%q: %q}`, folderPrefix[len(prefix):]+"edit", w.newName("edit"))
-	// Pruning would delete the keys of the other workloads, so it is only planned.
+	w.checkPruning(user, file, prefix)
+	w.operate(user, file, "apply - %s --wait 20s", prefix)
+}
+
+// checkPruning only plans to prune a folder, because that would delete the keys of the other workloads.
+func (w *world) checkPruning(user, file, prefix string) {
 	if plan, _ := w.operate(user, file, "apply - %s --prune --dry-run", prefix); internalKey.MatchString(plan) {
 		w.broken(noLostJob, fmt.Errorf("a pipeline for %s would delete keys such as %s", prefix, internalKey.FindString(plan)))
 	}
-	w.operate(user, file, "apply - %s --wait 20s", prefix)
 }
 
 var internalKey = regexp.MustCompile(`kvorum/(queues|releases|services)/\S*`)

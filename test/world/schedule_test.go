@@ -57,6 +57,10 @@ const (
 	withTCPBalancer   = "tcp-balancer"
 	withHTTP2Balancer = "http2-balancer"
 
+	// With one of these, a second pipeline runs between the bursts, for a folder that contains that of the machines.
+	withOuterFolder = "outer-folder" // it has releases too
+	withRootFolder  = "root-folder"
+
 	// withFleet replaces the programs and agents with twenty machines of all three kinds, which only follow the folder.
 	withFleet = "fleet"
 )
@@ -185,17 +189,24 @@ func (g *generator) drawSetup() {
 	if g.chance(50) {
 		g.Setup = append(g.Setup, pick(g.random, []string{withTCPBalancer, withHTTP2Balancer}))
 	}
+	if folder := pick(g.randomFor("folder"), []string{"", "", withOuterFolder, withRootFolder}); folder != "" {
+		g.Setup = append(g.Setup, folder)
+	}
 }
 
-// drawLimits lowers half of the limits in three runs of four. Each limit has its own random numbers, so a new one leaves the
-// rest of each seed's schedule unchanged.
+// randomFor returns separate random numbers for one choice, so a new choice leaves the rest of each seed's schedule unchanged.
+func (g *generator) randomFor(name string) *rand.Rand {
+	return rand.New(rand.NewPCG(g.Seed, uint64(crc32.ChecksumIEEE([]byte(name)))))
+}
+
+// drawLimits lowers half of the limits in three runs of four.
 func (g *generator) drawLimits() {
 	if g.chance(25) {
 		return
 	}
 	g.Limits = map[string]int{}
 	for _, limit := range knob.Limits {
-		switch random := rand.New(rand.NewPCG(g.Seed, uint64(crc32.ChecksumIEEE([]byte(limit.Name))))); {
+		switch random := g.randomFor(limit.Name); {
 		case random.IntN(2) == 0:
 		case strings.HasSuffix(limit.Name, "-bytes"):
 			g.Limits[limit.Name] = 1 << random.IntN(11)

@@ -92,6 +92,7 @@ type world struct {
 	jobs     jobs
 	lock     lockHolders
 	releases releases
+	outer    outerFolder
 }
 
 // latency returns the least time that a packet takes. Most take up to twice as long.
@@ -135,6 +136,7 @@ func (w *world) run() {
 		w.striking.Store(false)
 		w.logf("the burst has ended")
 		w.checkBurst()
+		w.runOuterPipeline()
 		w.awaitCalm(time.Duration(w.Pause))
 	}
 	together(w.checkEnd, wakeIdler, w.checkWorkers, w.checkTeams, w.checkReplicas)
@@ -179,6 +181,7 @@ func (w *world) deploy() {
 		}
 	}
 	w.awaitRecovery()
+	w.runOuterPipeline()
 	w.measureBaseline()
 }
 
