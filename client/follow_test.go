@@ -114,6 +114,21 @@ func TestFollow_KeepsItsCacheAtAnotherEmptyStore(t *testing.T) {
 	}
 }
 
+// The sample has the format of commit 709e6f31, which every later version must read.
+func TestFollow_KeepsACachedReleaseAtAStoreWithOtherKeys(t *testing.T) {
+	const history = `"history":"58491c395d5bbac187d0d6b4e08f04c1"`
+	const sample = `{"prefix":"L2Mv","keys":[["cG9vbA==","NQ=="]],` + history + `,"release":{` + history + `,"keys":[3887932848]}}`
+	_, c := start(t)
+	o := &options{Defaults: config{7}, CacheFile: filepath.Join(t.TempDir(), "cache")}
+	wantError(t, os.WriteFile(o.CacheFile, []byte(sample), 0o600), nil)
+	must(c.Put(t.Context(), "/c/stray", "1"))
+	f := must(client.Follow(t.Context(), c, "/c/", o))
+	defer f.Close()
+	if got := f.Get().Pool; got != 5 {
+		t.Errorf("got %d", got)
+	}
+}
+
 func TestFollow_ReturnsIfTheFirstApplyBlocks(t *testing.T) {
 	_, c := start(t)
 	ctx, cancel := context.WithCancel(t.Context())

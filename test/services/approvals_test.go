@@ -3,6 +3,7 @@
 package services
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
@@ -64,4 +65,20 @@ func TestManualStages_NeedThePermissionsOfAPublisher(t *testing.T) {
 	n.as("partial").want(edit+"1:manual", `{"key":"L2Mveno=","message":"why"}`, 200, `"status":"running"`) // /c/zz
 	n.run("role revoke-permission partial /c/z --prefix --user=root:pw")
 	n.as("team").awaits("GET releases?prefix=/c/", "its author may no longer write")
+}
+
+func TestStagedEdit_ReachesNoMachineIfTheStoreWouldRejectIt(t *testing.T) {
+	t.Parallel()
+	server, n := startMember(t, "--max-request-bytes=30000")
+	server.AwaitFormat(t)
+	n.run("quota set /c/ --bytes 10000")
+	edit := func(bytes, status int, text string) {
+		body := `{"key":"L2MvYg==","message":"why","value":"` + strings.Repeat("eHh4", bytes/3) + `"}`
+		n.want("POST releases/edit?prefix=/c/&stages=1:manual", body, status, text)
+	}
+	n.want("POST folder?prefix=/c/&machine=web1", "", 200, "")
+	edit(29_900, 400, "exceeds the size limit")
+	edit(12_000, 400, "quota set")
+	n.want("GET releases?prefix=/c/", "", 200, `"releases":[]`)
+	edit(9000, 200, `"status":"running"`)
 }
