@@ -210,7 +210,11 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
 		HasPanicked: func() bool { return f.panicked.Load() || c.panicked.Load() },
 	}
-	if cached, _ := f.cache.load(); len(cached.Keys) > 0 { // startFromCache reports errors
+	cached, err := f.cache.load()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		f.warn("cannot use the cached keys", err)
+	}
+	if len(cached.Keys) > 0 {
 		f.kept = cached
 		f.decoder.recall(cached.Keys)
 	}

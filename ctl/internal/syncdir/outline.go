@@ -17,11 +17,16 @@ import (
 const outlineFile, outlineAttribute = ".kvorum-release", "user.kvorum.release"
 
 // loadOutline returns the first outline that an output has stored. A damaged one counts as none.
-func (j *job) loadOutline() release.Outline {
+func (j *job) loadOutline(logf logFunc) release.Outline {
 	for _, o := range j.outputs {
 		var outline release.Outline
-		if json.Unmarshal(o.outline(), &outline) == nil {
+		text := o.outline()
+		err := json.Unmarshal(text, &outline)
+		if err == nil {
 			return outline
+		}
+		if len(text) > 0 {
+			logf("Warning: the record of the release in %s is damaged, and is ignored: %v.", o.path(), err)
 		}
 		if _, ok := o.(*directory); ok { // deleting its file must give up the copy, also for the templates
 			break

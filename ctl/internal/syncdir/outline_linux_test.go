@@ -20,7 +20,7 @@ import (
 func TestStoredOutline_RemainsReadable(t *testing.T) {
 	const sample = `{"history":"01000000000000000000000000000000","keys":[3140320430]}`
 	check := func(o output) {
-		got := (&job{outputs: []output{o}}).loadOutline()
+		got := (&job{outputs: []output{o}}).loadOutline(t.Errorf)
 		if got.Lineage != (lineage.ID{1}) || !slices.Equal(got.Keys, []uint32{3140320430}) {
 			t.Errorf("%s has the outline %v", o.path(), got)
 		}
@@ -34,6 +34,15 @@ func TestStoredOutline_RemainsReadable(t *testing.T) {
 		t.Skip("the file system has no extended attributes")
 	}
 	check(&file{name: dir + "/conf"})
+}
+
+func TestLoadOutline_WarnsOfDamage(t *testing.T) {
+	dir, warned := t.TempDir(), false
+	must(t, os.WriteFile(filepath.Join(dir, outlineFile), []byte(`{"keys":[1,`), 0o600))
+	j := job{outputs: []output{&directory{name: dir}}}
+	if got := j.loadOutline(func(string, ...any) { warned = true }); !got.IsZero() || !warned {
+		t.Errorf("got %v, warned: %t", got, warned)
+	}
 }
 
 func TestSync_KeepsALostReleaseWithoutReports(t *testing.T) {

@@ -61,7 +61,7 @@ func (s *syncer) prepare() (err error) {
 	}
 	for _, j := range s.jobs {
 		t := &release.Target{
-			Prefixes: j.prefixes, Selects: j.selects, Kept: j.loadOutline(),
+			Prefixes: j.prefixes, Selects: j.selects, Kept: j.loadOutline(s.logf),
 			IsDue: func() bool { return j.needsRepair(s.logf) },
 			Apply: func(ctx context.Context, keys *release.Snapshot) (release.Effect, error) {
 				j.err = j.update(ctx, s, keys)
