@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The sample has the format of version 0.9.0, which every later version must read. It takes a user and a group.
+// The sample has the format of commit a624f99b, which every later version must read. It takes a user and a group.
 const storedDeletions = `[{"path":"d/","mode":4194792,"uid":%[1]d,"gid":%[2]d},{"path":"d/x","mode":384,"uid":%[1]d,"gid":%[2]d}]`
 
 func TestWrite_RemembersOnlyTheCustomAccessOfDeletedFiles(t *testing.T) {
