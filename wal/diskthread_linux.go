@@ -23,7 +23,7 @@ import (
 // io_submit.
 //
 // The thread depends on details of the runtime that no Go release promises to keep, so the build constraint admits only
-// the versions with which it was tested. docs/publishing.md says how to admit another.
+// the versions with which it was tested. PUBLISHING.md says how to admit another.
 type diskThread struct {
 	requests [2]int     // The two ends of a blocking pipe.
 	done     *wake.Bell // It rings after each job.

@@ -1,5 +1,5 @@
 // Package world runs the whole product in one process on virtual time, under random schedules of faults and operator
-// actions, and checks the numbered guarantees of docs/reliability.md.
+// actions, and checks the numbered guarantees of docs/guides/reliability.md.
 //
 // # What runs
 //

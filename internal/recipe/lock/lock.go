@@ -1,4 +1,4 @@
-// Package lock implements locks, semaphores and elections; docs/locks.md describes them for users.
+// Package lock implements locks, semaphores and elections; docs/guides/locks.md describes them for users.
 //
 // The layout is that of etcd's recipes, so all clients exclude each other: each holder or waiter has an
 // entry NAME/LEASE on its lease, and the entries with the lowest create revisions hold. The value of an

@@ -20,7 +20,7 @@ type Verdict struct {
 
 // Todo is a problem with its remedy.
 type Todo struct {
-	ID        string   `json:"id"`    // stable, for scripts; docs/monitoring-reference.md lists them
+	ID        string   `json:"id"`    // stable, for scripts; docs/reference/health.md lists them
 	Level     string   `json:"level"` // soon, warn, bad, or hint if the cluster works well without it
 	Title     string   `json:"title"`
 	Since     Time     `json:"since"` // if set, the time elapsed since then completes the title

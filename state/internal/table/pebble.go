@@ -303,7 +303,7 @@ func (t *disk) pebbleOptions() *pebble.Options {
 		p.TargetFileSizes[i] = fileBytes
 	}
 	// Reading a value that is not cached reads a whole block. So a block has at most 5 KiB, or else one large value after
-	// at most 2 KiB of others. Larger blocks would compress better: see docs/scale.md.
+	// at most 2 KiB of others. Larger blocks would compress better: see docs/reference/scale.md.
 	for i := range p.Levels {
 		p.Levels[i].BlockSize, p.Levels[i].BlockSizeThreshold = 5<<10, 40
 		p.Levels[i].FilterPolicy = pebble.NoFilterPolicy
