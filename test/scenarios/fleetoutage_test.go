@@ -77,22 +77,30 @@ func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
 }
 
 // A busy member pauses for its garbage collections, which can cause an election. If thousands of clients reacted to that, they
-// would overload the cluster.
+// would overload the cluster. A heartbeat can wait for only a third of the interval, however, since a client must notice a silent
+// member within half of its TTL. After a longer loss, some machines check their members, but none loses a lease.
 func TestLargeFleet_IgnoresABriefLossOfTheLeader(t *testing.T) {
 	testenv.Full(t)
 	withLargeFleet(t, func(t *testing.T, c *cluster) {
 		c.setPool("first")
 		all := c.spreadMachines(30, "", c.urls()...)
 		const checks = `grpc_server_started_total{grpc_method="Check"`
-		before := c.total(checks)
-		for _, follower := range c.others(c.leader()) {
-			heal := follower.cutOff()
-			time.Sleep(1300 * time.Millisecond)
-			heal()
-			time.Sleep(10 * time.Second)
+		checksAfter := func(loss time.Duration) float64 {
+			before := c.total(checks)
+			for _, follower := range c.others(c.leader()) {
+				heal := follower.cutOff()
+				time.Sleep(loss)
+				heal()
+				time.Sleep(10 * time.Second)
+			}
+			return c.total(checks) - before
 		}
-		if n := c.total(checks) - before; n > 0 {
+		if n := checksAfter(800 * time.Millisecond); n > 0 {
 			t.Errorf("%v health checks from %d machines", n, len(all))
+		}
+		n, expired := checksAfter(1300*time.Millisecond), c.total("etcd_debugging_server_lease_expired_total")
+		if n > 1.5*float64(len(all)) || expired > 0 {
+			t.Errorf("after a longer loss: %v health checks from %d machines, and %v expired leases", n, len(all), expired)
 		}
 	})
 }
