@@ -125,6 +125,7 @@ type call struct {
 	pin        pin
 	background bool // see Background
 	queues     bool // it waits for a turn
+	renews     bool // it renews leases
 
 	// Protected by Pool.mu.
 	endpoint      *Endpoint  // nil until one is chosen

@@ -63,8 +63,8 @@ func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restar
 func (s *stream) attempt(next plan) error {
 	s.pool.awaitMember(s.caller)
 	c := s.pool.newCall(s.caller, next, s.rule != stays)
-	c.resent, c.queues = len(next.tried), s.queues
-	if s.rule == renews {
+	c.resent, c.queues, c.renews = len(next.tried), s.queues, s.rule == renews
+	if c.renews {
 		s.pool.mu.Lock()
 		c.resent = s.pool.mu.renewalsResent
 		s.pool.mu.Unlock()

@@ -66,6 +66,8 @@ func (t timing) slackOf(c *call) time.Duration {
 	switch {
 	case c.background && c.queues:
 		return 4 * t.slack // no lease depends on it, and the probes of thousands that wait would overload the member
+	case c.background && c.renews:
+		return t.slack / 3 // it replaces a missed heartbeat, so only a third of the TTL is left
 	case c.background:
 		return t.slack
 	}
