@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"sort"
+	"strings"
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
@@ -42,6 +44,12 @@ func (m queueMember) Standing() queue.Standing {
 	return queue.Standing{
 		Term: uint64(s.Term), Follows: isKnown && !leads && !leader.Witness, Leads: leads, IsCurrent: leads && s.Applied >= s.Committed,
 	}
+}
+
+func (m queueMember) HasQuota(key string) bool {
+	quotas := m.api.backend.View().Quotas() // they do not overlap
+	after := sort.Search(len(quotas), func(i int) bool { return quotas[i].Prefix > key })
+	return after > 0 && strings.HasPrefix(key, quotas[after-1].Prefix)
 }
 
 func (m queueMember) CallLeader(ctx context.Context, term uint64, batch []byte) ([]byte, error) {

@@ -78,6 +78,24 @@ func TestQueue_DistantHostsAreNotStarved(t *testing.T) {
 	})
 }
 
+func TestQueue_CompetingProducersDoNotFillItsQuota(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		time.Sleep(5 * time.Second)
+		leader := c.leader()
+		urls := []string{c.others(leader)[0].url, c.others(leader)[1].url, c.startProxy("")}
+		const rounds, keysOfJob, spare = 30, 2, 10
+		keys := rounds*len(urls)*keysOfJob + spare
+		c.expect(c.send("", "PUT", leader.url, fmt.Sprint("quotas/prefix?prefix=/kvorum/queues/mail/&keys=", keys)), "20")
+		for range rounds {
+			var producers sync.WaitGroup
+			for _, url := range urls {
+				producers.Go(func() { c.expect(c.send("", "POST", url, "queues/mail"), "201 ") })
+			}
+			producers.Wait()
+		}
+	})
+}
+
 func TestQueue_ProducersDoNotNoticeAFrozenLeader(t *testing.T) {
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		time.Sleep(5 * time.Second)

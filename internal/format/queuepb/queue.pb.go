@@ -179,6 +179,7 @@ type PutResponse struct {
 	Id            int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Duplicate     bool                   `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	Rejection     *Failure               `protobuf:"bytes,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
+	HasQuota      bool                   `protobuf:"varint,4,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"` // the keys of jobs count against a quota
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -232,6 +233,13 @@ func (x *PutResponse) GetRejection() *Failure {
 		return x.Rejection
 	}
 	return nil
+}
+
+func (x *PutResponse) GetHasQuota() bool {
+	if x != nil {
+		return x.HasQuota
+	}
+	return false
 }
 
 type ClaimRequest struct {
@@ -971,11 +979,12 @@ const file_queue_proto_rawDesc = "" +
 	"\n" +
 	"length_max\x18\x04 \x01(\x03R\tlengthMax\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x12\x17\n" +
-	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"p\n" +
+	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"\x8d\x01\n" +
 	"\vPutResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x123\n" +
-	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\"r\n" +
+	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\x12\x1b\n" +
+	"\thas_quota\x18\x04 \x01(\bR\bhasQuota\"r\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12.\n" +

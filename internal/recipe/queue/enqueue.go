@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"crypto/rand"
 	"time"
 
@@ -15,10 +16,14 @@ import (
 // generatedKeyTTL outlasts the repetitions of a proxy and those of a member.
 const generatedKeyTTL = 3 * callTimeout
 
+// raceTime is how long a host competes for a queue with a quota before it gives a job a key.
+const raceTime = time.Second
+
 // enqueue adds the job of an HTTP request.
 //
 // A host that passes a job on must be able to repeat it when the receiver fails, so the job needs a key. But a key counts against
-// quotas. A host therefore tries once to add a job without a key itself, and gives it one only if another host was faster.
+// quotas. A host therefore tries once to add a job without a key itself, and gives it one only if another host was faster. Under
+// a quota, it does so only if the job would otherwise starve: the keys of a busy queue could leave no room for its jobs.
 func (q *queue) enqueue(r *coord.Request, p Put) (Added, error) {
 	if p.Key != "" || r.Header.Get(requestid.Header) != "" {
 		return q.submit(r, p)
@@ -26,12 +31,17 @@ func (q *queue) enqueue(r *coord.Request, p Put) (Added, error) {
 	if q.module.standing().Leads {
 		return q.module.Put(r.Context(), callerOf(r), q.name, p)
 	}
-	added, err := q.put(&putCall{call: newCall(r.Context(), callerOf(r)), Put: p, yields: true})
-	if err != errOutrun {
-		return added, err
+	for began := time.Now(); ; {
+		added, err := q.put(&putCall{call: newCall(r.Context(), callerOf(r)), Put: p, yields: true})
+		if err != errOutrun {
+			return added, err
+		}
+		if !q.hasQuota.Load() || time.Since(began) >= raceTime {
+			break
+		}
 	}
 	p.Key, p.KeyTTL = rand.Text(), generatedKeyTTL
-	added, err = q.submit(r, p)
+	added, err := q.submit(r, p)
 	return Added{ID: added.ID}, err // only this request can have used the key
 }
 
@@ -44,12 +54,15 @@ func (q *queue) submit(r *coord.Request, p Put) (Added, error) {
 	var header metadata.MD
 	request := &queuepb.PutRequest{Queue: q.name, Job: encodePut(p), Digest: marker.Digest}
 	response, err := queuepb.NewQueuesClient(r.Store.Conn).Put(withID(r.Context(), marker), request, grpc.Header(&header))
-	added, result := Added{ID: response.GetId(), Duplicate: response.GetDuplicate()}, firstOf(header[requestid.ResultHeader])
+	added, result := Added{ID: response.GetId(), Duplicate: response.GetDuplicate()}, cmp.Or(header[requestid.ResultHeader]...)
 	switch {
 	case lacksService(err):
 		added, result, err = q.putOnce(r.Context(), callerOf(r), p, marker)
-	case err == nil:
+	case err != nil:
+	case response.Rejection != nil:
 		err = decodeFailure(response.Rejection)
+	default:
+		q.hasQuota.Store(response.HasQuota)
 	}
 	if result != "" {
 		r.Writer.Header().Set(requestid.ResultHeader, result)

@@ -35,6 +35,9 @@ type Member interface {
 
 	Standing() Standing
 
+	// HasQuota reports whether a key counts against the quota of a prefix.
+	HasQuota(key string) bool
+
 	// CallLeader passes a batch to Module.ServeBatch at the leader of a term. It gives up soon after the end of that term.
 	CallLeader(ctx context.Context, term uint64, batch []byte) ([]byte, error)
 }

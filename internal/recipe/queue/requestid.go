@@ -74,7 +74,7 @@ func (q *queue) putOnce(ctx context.Context, c Caller, p Put, marker *queuepb.Ma
 
 	var header metadata.MD
 	written, err := c.Store.KV.Put(withID(ctx, marker), &pb.PutRequest{Key: []byte(q.folder(ids)), Value: marker.Digest}, grpc.Header(&header))
-	revision, result := written.GetHeader().GetRevision(), firstOf(header[requestid.ResultHeader])
+	revision, result := written.GetHeader().GetRevision(), cmp.Or(header[requestid.ResultHeader]...)
 	switch {
 	case p.Key != "" && coord.Is(err, fault.NoSpace): // a duplicate needs no space, and put explains its own rejection
 	case err != nil:
@@ -125,8 +125,6 @@ func (q *queue) withMarkers(ctx context.Context, requests []*putCall) context.Co
 	encoded, _ := proto.Marshal(all) // its texts are ASCII
 	return metadata.AppendToOutgoingContext(ctx, queuepb.MarkersHeader, string(encoded))
 }
-
-func firstOf(values []string) string { return cmp.Or(values...) }
 
 // jobSince returns the ID that the key of a job has held at any time since a revision, or 0. It fails if the key does not
 // exist and that part of the history is compacted, since the job may then have been added.

@@ -45,7 +45,7 @@ func (s Service) Put(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutRe
 		return nil, err
 	}
 	header := func(name string) string {
-		return requestid.FromHTTP(firstOf(metadata.ValueFromIncomingContext(ctx, name)))
+		return requestid.FromHTTP(cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...))
 	}
 	id := header(requestid.Header)
 	marker := &queuepb.Marker{Id: id, Position: header(requestid.PositionHeader), Digest: r.Digest}
@@ -60,7 +60,8 @@ func (s Service) Put(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutRe
 	if errors.As(err, new(*coord.Error)) && err != errStopping {
 		return &queuepb.PutResponse{Rejection: encodeFailure(err)}, nil
 	}
-	return &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate}, coord.StatusOf(err).Err()
+	hasQuota := s.Module.member.HasQuota(q.folder(ids))
+	return &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate, HasQuota: hasQuota}, coord.StatusOf(err).Err()
 }
 
 // Claim implements queuepb.QueuesServer.
