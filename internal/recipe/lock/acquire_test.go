@@ -56,10 +56,10 @@ func TestAcquire_BusyNamesTheHolderAndLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestAcquire_ServesWaitersInOrderAndWakesOnlyTheNext(t *testing.T) {
+func TestAcquire_ServesWaitersInOrderAndWakesOnlyTheFirstThree(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
 		holder := acquire(t, s.Store, Request{Name: "l"})
-		var calls [4]atomic.Int64
+		var calls [8]atomic.Int64
 		var waiters []*waiter
 		for i := range calls {
 			client := s.Client(func(c memstore.Call) error { calls[i].Add(1); return c.Execute() })
@@ -67,12 +67,18 @@ func TestAcquire_ServesWaitersInOrderAndWakesOnlyTheNext(t *testing.T) {
 			calls[i].Store(0)
 		}
 		for i, w := range waiters {
-			if w.holds() || calls[i].Load() != 0 {
-				t.Fatalf("waiter %d was woken before its turn", i)
+			if w.holds() {
+				t.Fatalf("waiter %d holds before its turn", i)
 			}
 			release(t, s.Store, holder)
 			if !w.holds() || w.Token <= holder.Token {
 				t.Fatalf("waiter %d does not follow the token %d", i, holder.Token)
+			}
+			for j := range calls {
+				// The new holder needs no call, and the second waiter behind it reads the older keys.
+				if n := calls[j].Swap(0); n != 0 && j != i+2 {
+					t.Errorf("the release to waiter %d has caused %d calls of waiter %d", i, n, j)
+				}
 			}
 			holder = w.Grant
 		}
@@ -111,6 +117,25 @@ func TestAcquire_WaiterThatLeavesDoesNotPassTheLockOn(t *testing.T) {
 			t.Errorf("the last waiter has lost its place: %v", err)
 		}
 	})
+}
+
+func TestAcquire_HoldsOnlyAfterAllOlderKeysAreDeletedInAnyOrder(t *testing.T) {
+	for seed := range uint64(30) {
+		withStore(t, func(t *testing.T, s *memstore.Store) {
+			older := []string{"l/a", "l/b", "l/c", "l/d", "l/e"}
+			for _, key := range older {
+				s.Write(kv.Put(key, nil, 0))
+			}
+			w := startWaiter(t, s.Store, Request{Name: "l"})
+			order := rand.New(rand.NewPCG(seed, 0)).Perm(len(older))
+			for n, i := range order {
+				s.Write(kv.Delete(older[i]))
+				if holds := w.holds(); holds != (n == len(older)-1) {
+					t.Fatalf("after the deletions %v, the waiter holds: %v", order[:n+1], holds)
+				}
+			}
+		})
+	}
 }
 
 func TestAcquire_CanceledRequestLeavesNothing(t *testing.T) {
