@@ -407,7 +407,7 @@ func TestHeldBytes_CompressedMessages(t *testing.T) {
 	zeros := &grpc_testing.Payload{Body: make([]byte, size)}
 	zip := func(m proto.Message) []byte {
 		var b bytes.Buffer
-		z := gzip.NewWriter(&b)
+		z, _ := gzip.NewWriterLevel(&b, gzip.BestCompression) // ten messages must fit into a frame
 		z.Write(message(m)[5:])
 		z.Close()
 		return append(binary.BigEndian.AppendUint32([]byte{1}, uint32(b.Len())), b.Bytes()...)
