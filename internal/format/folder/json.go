@@ -57,22 +57,40 @@ func parseJSON(text []byte) (*node, error) {
 	d.UseNumber()
 	r := jsonReader{lines: lineCounter{text: text}, budget: newBudget(text), Decoder: d}
 	n, err := r.value(0, 0)
-	if err == nil {
-		if _, more := d.Token(); !errors.Is(more, io.EOF) {
-			err = fmt.Errorf("line %d: unexpected data after the document", r.line())
-		}
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return nil, errJSONEnd
+	case errors.As(err, new(*json.SyntaxError)):
+		return nil, cmp.Or(describeJSONError(text), err)
+	case err != nil:
+		return nil, err
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("the document ends too early")
+	if rest := bytes.TrimLeft(text[d.InputOffset():], jsonSpace); len(rest) > 0 {
+		return nil, fmt.Errorf("line %d: unexpected data after the document", r.lines.at(len(text)-len(rest)))
 	}
-	if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
-		err = fmt.Errorf("line %d: not JSON: %w", r.line(), err)
-		if rest := bytes.TrimLeft(text[d.InputOffset():], ", \t\r\n"); bytes.IndexAny(rest, "}]") == 0 &&
-			bytes.HasSuffix(bytes.TrimSpace(text[:len(text)-len(rest)]), []byte(",")) {
-			err = fmt.Errorf("%w: remove the comma after the last element", err)
-		}
+	return n, nil
+}
+
+const jsonSpace = " \t\r\n"
+
+var errJSONEnd = errors.New("the document ends too early")
+
+// describeJSONError returns the first syntax error of a document. It reads the document again, because the position at which a
+// json.Decoder stops depends on the version of Go.
+func describeJSONError(text []byte) error {
+	err := checkJSON(text)
+	syntax, ok := errors.AsType[*json.SyntaxError](err)
+	if !ok {
+		return err
 	}
-	return n, err
+	if syntax.Error() == "unexpected end of JSON input" {
+		return errJSONEnd
+	}
+	at := max(0, syntax.Offset-1)
+	if bytes.IndexAny(text[at:], "}]") == 0 && bytes.HasSuffix(bytes.TrimRight(text[:at], jsonSpace), []byte(",")) {
+		return fmt.Errorf("%w: remove the comma after the last element", err)
+	}
+	return err
 }
 
 // blankComments returns JSON in which // and /* */ comments, which .NET and many editors allow, are replaced by spaces.
