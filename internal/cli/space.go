@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
@@ -49,10 +50,14 @@ func (a *App) spaceHint(ctx context.Context, cfg clientv3.Config) string {
 // quotaHint is prefixQuotaHint with the prefixes that have as many keys as they may. The error does not say which limit a
 // write has reached, and a user must not erase the history for one that a compaction does not change.
 func quotaHint(quotas apiclient.Quotas) string {
-	const namedMax = 3
+	const namedMax, keysOfJob = 3, 4
 	var full []string
 	for _, q := range quotas.Prefixes {
-		if q.KeysMax > 0 && q.Keys >= q.KeysMax && len(full) < namedMax {
+		needed := uint64(1)
+		if strings.HasPrefix(q.Name(), subject.Queues) {
+			needed = keysOfJob // with its body, ID and delay
+		}
+		if q.KeysMax > 0 && q.Keys+needed > q.KeysMax && len(full) < namedMax {
 			full = append(full, fmt.Sprintf("The prefix %q has reached its limit of keys (%d). A compaction does not help there: "+
 				"delete keys, or have root raise --keys.\n", q.Name(), q.KeysMax))
 		}

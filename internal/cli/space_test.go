@@ -18,3 +18,10 @@ func TestQuotaHint_NamesAPrefixThatACompactionCannotHelp(t *testing.T) {
 		t.Errorf("before the command that compacts:\n%s", warning)
 	}
 }
+
+func TestQuotaHint_NamesAQueueWithoutRoomForTheKeysOfAJob(t *testing.T) {
+	hint := quotaHint(apiclient.Quotas{Prefixes: []apiclient.PrefixQuota{{Prefix: "/kvorum/queues/mail/", Keys: 19, KeysMax: 20}}})
+	if !strings.Contains(hint, "has reached its limit of keys (20)") {
+		t.Error(hint)
+	}
+}
