@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/followpb"
 )
@@ -53,7 +54,7 @@ writes: stop it first.`,
 {{program}} follow promote --force     # the followed cluster is gone`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+			err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				r, err := followpb.NewFollowClient(s.ActiveConnection()).Promote(ctx, q)
 				if status.Code(err) == codes.Unknown && err != nil {
 					return errors.New(status.Convert(err).Message())
@@ -66,11 +67,18 @@ writes: stop it first.`,
 				}
 				return a.Print(cmd, promoteOutput(r))
 			}, cli.NoDeadline)
+			if f, ok := errors.AsType[*exit.Failure](err); ok && !q.Force && errors.Is(f.Err, rpctypes.ErrTimeoutDueToConnectionLost) {
+				f.Hint = silentSourceHint
+			}
+			return err
 		},
 	}
 	cmd.Flags().BoolVar(&q.Force, "force", false, "do not wait for the followed cluster; changes may be missing")
 	return a.Confirm(cmd, cli.About("Promote this cluster, and lose the changes that have not been replicated?").If(&q.Force))
 }
+
+const silentSourceHint = `The followed cluster may not be responding. To see whether this one still follows it: kvorum status
+Only if it is gone for good, promote without it and lose the changes that have not been replicated: {{program}} follow promote --force`
 
 const stopSourceAdvice = "Redirect the clients to this cluster. If the source runs etcd or kvorum before 0.8, stop it now: " +
 	"it still renews leases, so a lock could have a holder in each cluster."
