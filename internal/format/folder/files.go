@@ -281,13 +281,7 @@ func filesBelow(root *os.Root, dotfiles bool) (files, skipped []string, err erro
 	return files, skipped, err
 }
 
-// Read returns the folder of which the files below dir are a copy, as they are now.
-func Read(dir string) (Folder, error) {
-	f, _, err := readFiles(dir, false)
-	return f, err
-}
-
-// readFiles is Read, and also returns what filesBelow skips.
+// readFiles returns the folder of which the files below dir are a copy, as they are now, and what filesBelow skips.
 func readFiles(dir string, dotfiles bool) (f Folder, skipped []string, err error) {
 	f = Folder{Keys: map[string]Entry{}}
 	root, err := os.OpenRoot(dir)

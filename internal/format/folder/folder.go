@@ -1,6 +1,6 @@
 // Package folder converts folders of keys to documents and files, and back.
 //
-// FD1: what Read returns for the output of Write is equal to its input, for all keys and values.
+// FD1: what ParseDirectory returns for the output of Write is equal to its input, for all keys and values.
 // FD2: no key leads out of the directory that it is written to.
 // FD3: an error names the place in the document, or the file.
 package folder
@@ -38,12 +38,6 @@ func (f Folder) Names() []string {
 // Encode returns a folder as a document. title is a comment for its first line.
 func Encode(f Folder, format Format, title string) ([]byte, error) {
 	return Form{Format: format, Title: title}.Encode(f)
-}
-
-// Decode is Parse with the default options, and returns only the keys.
-func Decode(text []byte, format Format) (Folder, error) {
-	d, err := Parse(text, format, Options{})
-	return d.Folder, err
 }
 
 // Of returns a folder with the given values, by name.

@@ -338,3 +338,15 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+// Decode is Parse with the default options, and returns only the keys.
+func Decode(text []byte, format Format) (Folder, error) {
+	d, err := Parse(text, format, Options{})
+	return d.Folder, err
+}
+
+// Read is readFiles without dot files, and returns only the keys.
+func Read(dir string) (Folder, error) {
+	f, _, err := readFiles(dir, false)
+	return f, err
+}

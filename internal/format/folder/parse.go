@@ -151,7 +151,7 @@ func withPasteHint(err error, text []byte) error {
 	return err
 }
 
-// ParseDirectory is like Read, and warns of files that look like the backups of an editor.
+// ParseDirectory reads the files below a directory, and warns of files that look like the backups of an editor.
 func ParseDirectory(dir string, dotfiles bool) (Document, error) {
 	f, skipped, err := readFiles(dir, dotfiles)
 	d := Document{Folder: f, Origin: PrintableLine(f.Prefix)}
