@@ -265,6 +265,9 @@ func (a *api) typeString(t types.Type) string {
 		return text + " " + list(t.Results(), false)
 	case *types.Named:
 		name := a.nameOf(t.Obj())
+		if name == "encoding/json/jsontext.Value" {
+			return "encoding/json.RawMessage" // its alias since Go 1.27
+		}
 		if strings.Contains(name, "/internal/") {
 			return name // programs know it by an alias, which has no type arguments
 		}
@@ -273,7 +276,7 @@ func (a *api) typeString(t types.Type) string {
 		}
 		return name
 	default:
-		return types.TypeString(t, a.pathOf)
+		return strings.ReplaceAll(types.TypeString(t, a.pathOf), "interface{}", "any") // the spelling depends on the version of Go
 	}
 }
 
