@@ -88,6 +88,9 @@ func (s *service) load(next settings) error {
 		if findsFiles { // sync dies with its service, so it can only restore the files if it has time to load them
 			delay = 2*time.Second + 500*w.latency()
 		}
+		if isCandidate && kindOf(next.version()) == exitingRelease { // one orderly restart is allowed, so the second must be observed
+			delay = min(delay, observeMin/2)
+		}
 		p.doom(w.releases.pipelineOf(next.version()), delay)
 	}
 	s.copies().record(next, isCandidate)
