@@ -129,7 +129,7 @@ func (w *world) measureClients() (usage, error) {
 
 // addStored counts leases, and the keys of recipes.
 func (u usage) addStored(w *world) error {
-	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout+500*w.latency()) // a fleet has 40 leases, and each takes a call
 	defer cancel()
 	const queuesPrefix = "/kvorum/queues/"
 	leases, err := w.observer.Leases(ctx)
