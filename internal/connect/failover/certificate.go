@@ -51,7 +51,7 @@ func (p *Pool) FollowCertificate(ctx context.Context, config func() *tls.Config,
 	}
 }
 
-// reconnect replaces the connection to an endpoint if a new one works (F2). Calls that cannot move finish on the old one. Both
+// reconnect replaces the connection to an endpoint if a new one works (F2). Requests in progress finish on the old one. Both
 // results are false if there was no connection.
 func (p *Pool) reconnect(ctx context.Context, e *Endpoint) (replaced, remains bool) {
 	p.mu.Lock()
@@ -64,6 +64,7 @@ func (p *Pool) reconnect(ctx context.Context, e *Endpoint) (replaced, remains bo
 	if spare == nil {
 		return false, false
 	}
+	spare.planned.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	r, responded := p.ask(ctx, conn, pin{e, spare})

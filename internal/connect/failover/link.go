@@ -33,8 +33,9 @@ type link struct {
 	conn     balancer.SubConn
 	wasSpare bool
 
-	socket atomic.Pointer[socket] // the latest; nil if the application has its own dialer
-	ready  atomic.Bool            // unusable is nil
+	socket  atomic.Pointer[socket] // the latest; nil if the application has its own dialer
+	ready   atomic.Bool            // unusable is nil
+	planned atomic.Bool            // it replaces a link that works
 
 	// Protected by links.mu.
 	unusable error // the error for the picker; nil if the link is ready

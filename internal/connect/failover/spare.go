@@ -97,13 +97,17 @@ func (p *Pool) trySpare(e *Endpoint, current *link, limit time.Duration) {
 }
 
 // useLinkLocked records the current link of an endpoint. If a spare one has replaced its predecessor, the endpoint's other
-// connections probably lead to the failed member too, so their calls move.
+// connections probably lead to the failed member too, so their calls move. After a planned replacement, only streams move.
+// Other calls end by themselves, and interrupting one could lose its response, such as the claim of a job's last attempt.
 func (e *Endpoint) useLinkLocked(l *link) {
 	if e.link == l {
 		return
 	}
 	e.link = l
-	if l.wasSpare {
+	switch {
+	case l.planned.Load():
+		e.abandonLocked(func(c *call) bool { return c.link != nil && c.link != l && c.request == nil })
+	case l.wasSpare:
 		e.staleHTTP = true
 		e.abandonLocked(func(c *call) bool { return c.link != l })
 	}
