@@ -100,6 +100,8 @@ type contender struct {
 
 	patient      coord.Store // like store, but a call may take the whole TTL
 	failingSince time.Time   // of the calls of look; zero after a success
+	timedOut     bool        // the last renewal has timed out
+	blocking     bool        // the entry was seen to hold the lock since the last confirmed renewal; see abandonIfBlocking
 
 	// older has up to olderMax keys that preceded the entry at grant.Revision, newest first. informed means that a response or an
 	// event has just provided them, so that ahead need not read.
@@ -143,20 +145,6 @@ func revoke(ctx context.Context, s coord.Store, lease int64, timeout time.Durati
 		return nil
 	}
 	return err
-}
-
-func (c *contender) renew(ctx context.Context) error {
-	c.informed = false // what it knows is as old as the last renewal
-	sent := time.Now()
-	ttl, err := kv.KeepAlive(ctx, c.store, c.grant.Lease)
-	if err != nil {
-		return err
-	}
-	if ttl == 0 {
-		return ErrLost
-	}
-	c.grant.TTL, c.grant.Renewed = ttl, sent
-	return nil
 }
 
 // headStart is the number of waiters behind the next holder that know all older keys; see awaitDeletion.
@@ -217,9 +205,6 @@ func (c *contender) checkLimit(ctx context.Context) error {
 	return rejection
 }
 
-// fresh is the age up to which a renewal is not repeated. A new holder loses at most that much of its TTL.
-func (c *contender) fresh() time.Duration { return min(c.grant.TTL/20, 500*time.Millisecond) }
-
 // callTimeout limits each call of a waiter. A timeout for a whole step would let a slow client renew its entry indefinitely,
 // without seeing that it holds the lock.
 func (c *contender) callTimeout() time.Duration {
@@ -236,7 +221,9 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 		_, err = c.look(ctx)
 	}
 	if err == nil && time.Since(c.grant.Renewed) > c.fresh() {
-		err = c.renew(ctx)
+		if err = c.renew(ctx); c.timedOut {
+			err = cmp.Or(c.abandonIfBlocking(ctx), err)
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -314,8 +301,8 @@ func (c *contender) busy(ctx context.Context) error {
 // waiters.
 //
 // A waiter for an exclusive lock needs all older keys to be deleted, so it may watch any of them. It takes the oldest that it
-// knows. It then renews and reads while others still hold the lock, and needs no call if its turn comes soon. With 150
-// users on two cores, the lock changes hands about a tenth more often.
+// knows. It then renews and reads while others still hold the lock, and needs no call if its turn comes soon. In the
+// benchmark (-only apps -uses contend:150), the lock changes hands about a tenth more often.
 func (c *contender) awaitDeletion(ctx context.Context, ahead []*mvccpb.KeyValue, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
