@@ -16,14 +16,14 @@ import (
 // generatedKeyTTL outlasts the repetitions of a proxy and those of a member.
 const generatedKeyTTL = 3 * callTimeout
 
-// raceTime is how long a host competes for a queue with a quota before it gives a job a key.
+// raceTime is how long a host competes for a queue, if it avoids keys, before it gives a job one.
 const raceTime = time.Second
 
 // enqueue adds the job of an HTTP request.
 //
 // A host that passes a job on must be able to repeat it when the receiver fails, so the job needs a key. But a key counts against
-// quotas. A host therefore tries once to add a job without a key itself, and gives it one only if another host was faster. Under
-// a quota, it does so only if the job would otherwise starve: the keys of a busy queue could leave no room for its jobs.
+// quotas. A host therefore tries once to add a job without a key itself, and gives it one only if another host was faster. If it
+// avoids keys, it does so only if the job would otherwise starve.
 func (q *queue) enqueue(r *coord.Request, p Put) (Added, error) {
 	if p.Key != "" || r.Header.Get(requestid.Header) != "" {
 		return q.submit(r, p)
@@ -36,13 +36,22 @@ func (q *queue) enqueue(r *coord.Request, p Put) (Added, error) {
 		if err != errOutrun {
 			return added, err
 		}
-		if !q.hasQuota.Load() || time.Since(began) >= raceTime {
+		if !q.avoidsKeys() || time.Since(began) >= raceTime {
 			break
 		}
 	}
 	p.Key, p.KeyTTL = rand.Text(), generatedKeyTTL
 	added, err := q.submit(r, p)
 	return Added{ID: added.ID}, err // only this request can have used the key
+}
+
+// avoidsKeys reports whether a generated key would do more harm than another race. Under a quota, the keys of a busy queue could leave
+// no room for its jobs. At a store without the service, a job with a key races too.
+func (q *queue) avoidsKeys() bool {
+	if member := q.module.member; member != nil {
+		return member.HasQuota(q.folder(ids))
+	}
+	return q.keysHarm.Load()
 }
 
 // submit has a member add a job. If the store lacks that service, this host takes the same steps.
@@ -57,12 +66,13 @@ func (q *queue) submit(r *coord.Request, p Put) (Added, error) {
 	added, result := Added{ID: response.GetId(), Duplicate: response.GetDuplicate()}, cmp.Or(header[requestid.ResultHeader]...)
 	switch {
 	case lacksService(err):
+		q.keysHarm.Store(true)
 		added, result, err = q.putOnce(r.Context(), callerOf(r), p, marker)
 	case err != nil:
 	case response.Rejection != nil:
 		err = decodeFailure(response.Rejection)
 	default:
-		q.hasQuota.Store(response.HasQuota)
+		q.keysHarm.Store(response.HasQuota)
 	}
 	if result != "" {
 		r.Writer.Header().Set(requestid.ResultHeader, result)

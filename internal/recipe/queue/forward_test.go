@@ -15,11 +15,13 @@ type fakeMember struct {
 	Member
 	store    coord.Store
 	standing Standing
+	hasQuota bool
 	call     func(batch []byte) ([]byte, error)
 }
 
 func (m *fakeMember) StoreOf(*queuepb.Caller) coord.Store { return m.store }
 func (m *fakeMember) Standing() Standing                  { return m.standing }
+func (m *fakeMember) HasQuota(string) bool                { return m.hasQuota }
 
 func (m *fakeMember) CallLeader(_ context.Context, _ uint64, batch []byte) ([]byte, error) {
 	return m.call(batch)

@@ -47,7 +47,7 @@ type queue struct {
 	namespace string // that of the proxy through which a member is asked; it precedes keys
 	module    *Module
 	reader    atomic.Pointer[string] // the last caller whose permission was checked
-	hasQuota  atomic.Bool            // according to the last response of a member
+	keysHarm  atomic.Bool            // according to the last response of a member; see avoidsKeys
 
 	producerLeases, workerLeases *leases
 
