@@ -53,6 +53,13 @@ func (r *reads) window() int {
 	return int(min(r.duration/2, windowMax))
 }
 
+// mayOpen reports whether another round may start. A round that has lasted for several ticks is waiting in the queues of an overloaded
+// member, which each further request lengthens. So the interval between rounds is at least a quarter of the age of the oldest.
+func (r *reads) mayOpen(tick uint64) bool {
+	n := len(r.open)
+	return n == 0 || (n < r.window() && tick-r.open[n-1].tick >= (tick-r.open[0].tick)/4)
+}
+
 // ReadIndex adds a read to the next round that has not started, and returns the
 // round's number. Work returns a ReadDone for each round, however long it takes.
 func (c *Core) ReadIndex() uint64 {
@@ -67,14 +74,15 @@ func (c *Core) ReadIndex() uint64 {
 }
 
 func (c *Core) startRound() {
-	if r := &c.reads; r.next != 0 && len(r.open) < r.window() {
+	if r := &c.reads; r.next != 0 && r.mayOpen(c.tick) {
 		r.open, r.next = append(r.open, round{number: r.next, tick: c.tick, commit: c.commit}), 0
 		c.requestIndex()
 	}
 }
 
-// tickReads repeats the last request, which may have been lost.
+// tickReads starts a round that has become due, or repeats the last request, which may have been lost.
 func (c *Core) tickReads() {
+	c.startRound()
 	if r := &c.reads; len(r.open) > 0 && c.tick-r.requestTick >= uint64(c.o.RetryTicks) {
 		r.retries++
 		c.requestIndex()

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -56,5 +57,21 @@ func TestReadRounds_OverlapOnlyWhenTheyAreSlow(t *testing.T) {
 	}
 	if n := requests(); n != 3 {
 		t.Errorf("%d requests at once on a slow network", n)
+	}
+}
+
+func TestReadRounds_BecomeRarerWhileTheyAreOverdue(t *testing.T) {
+	r := reads{duration: 256}
+	opened := map[uint64]int{} // by tick
+	for tick := range uint64(16) {
+		for range 3 {
+			if r.mayOpen(tick) {
+				r.open = append(r.open, round{tick: tick})
+				opened[tick]++
+			}
+		}
+	}
+	if want := map[uint64]int{0: 3, 1: 3, 2: 3, 3: 3, 4: 1, 5: 1, 6: 1, 7: 1, 9: 1, 11: 1, 14: 1}; !maps.Equal(opened, want) {
+		t.Errorf("the rounds are %v, want %v", opened, want)
 	}
 }
