@@ -10,30 +10,26 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
-	"github.com/kvorum/kvorum/rpc"
 )
 
 // A check is a linearizable read. Unlike the pool's probes, it needs a quorum and a working disk, and identifies the member.
 //
 // It also compares cluster IDs (UP2). The pool's survey cannot replace that, because etcd reports no lineage.
 
-const checkTimeout = 1500 * time.Millisecond
-
 // probe checks all members, and reports whether any has become healthy, unhealthy or foreign.
 func (u *Upstream) probe(ctx context.Context) bool {
 	_ = u.pool.AdmitWrite(ctx) // so that the checks name the lineage. Only writes fail if the endpoints disagree
 	var changed, replaced atomic.Bool
 	var checks sync.WaitGroup
+	timeout := u.reads.nextTimeout()
 	for _, m := range u.Members() {
 		checks.Go(func() {
-			v, ok := u.check(ctx, m)
+			v, ok := u.check(ctx, m, timeout)
 			if ok && u.pool.Record(m.Endpoint, v) {
 				changed.Store(true)
 			}
@@ -52,25 +48,23 @@ func (u *Upstream) probe(ctx context.Context) bool {
 }
 
 // check returns the verdict on a member, or false if the last one stands.
-func (u *Upstream) check(ctx context.Context, m failover.Member) (_ failover.Verdict, ok bool) {
-	timed, cancel := context.WithTimeout(ctx, checkTimeout)
+func (u *Upstream) check(ctx context.Context, m failover.Member, timeout time.Duration) (_ failover.Verdict, ok bool) {
+	timed, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	ready := make(chan bool, 1)
 	// A read is slow after the time that makes a probe overdue. The rest remains for asking whether the member is only busy.
-	slow := time.AfterFunc(checkTimeout/3, func() {
+	slow := time.AfterFunc(timeout/3, func() {
 		u.pool.Suspect(m.Endpoint)
 		ready <- m.Healthy && u.http.ready(timed, m.Endpoint)
 	})
 	observe := u.BeginRead()
-	// The member must not seem unhealthy because the calls of clients fill the connection.
-	urgent := metadata.AppendToOutgoingContext(failover.Pin(timed, m.Endpoint), rpc.Urgent, "true")
-	r, err := pb.NewKVClient(u.conn).Range(urgent, &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
+	r, err := u.reads.send(timed, u.conn, m.Endpoint)
 	cancel()
 	s := status.Convert(err)
 	applying := !slow.Stop() && <-ready && s.Code() == codes.DeadlineExceeded
 	isOtherHealthy := func(o failover.Member) bool { return o.Healthy && o.Endpoint != m.Endpoint }
 
-	switch code := s.Code(); {
+	switch {
 	case ctx.Err() != nil:
 		return failover.Verdict{}, false
 	case applying && !slices.ContainsFunc(u.Members(), isOtherHealthy):
@@ -79,7 +73,7 @@ func (u *Upstream) check(ctx context.Context, m failover.Member) (_ failover.Ver
 	case err == nil:
 		observe(r.GetHeader().GetClusterId(), r.GetHeader().GetRevision())
 		return u.identify(m, r.GetHeader()), true
-	case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.InvalidArgument:
+	case needsLogin(err):
 		return u.identify(m, nil), true // it requires authentication, and can serve those who have it
 	case s.Message() == owncluster.Foreign.Text:
 		return failover.Verdict{Problem: "belongs to another cluster than the other endpoints", Foreign: true}, true

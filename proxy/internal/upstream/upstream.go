@@ -83,6 +83,7 @@ type Upstream struct {
 
 	cluster    atomic.Uint64 // the ID that checks expect; 0 until one has found it
 	dialErrors sync.Map      // by address: the result of the latest attempt to connect for gRPC
+	reads      checkReads
 
 	// Owned by Run.
 	logged *bool // whether a member was healthy according to the log; nil: not logged yet
@@ -131,6 +132,7 @@ func New(o Options) (*Upstream, error) {
 
 // Close ends all connections and calls. Run must have returned.
 func (u *Upstream) Close() error {
+	defer u.reads.running.Wait()
 	u.http.transport.Load().CloseIdleConnections()
 	u.pool.Close()
 	return u.conn.Close()
