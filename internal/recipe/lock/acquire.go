@@ -221,7 +221,8 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 		_, err = c.look(ctx)
 	}
 	if err == nil && time.Since(c.grant.Renewed) > c.fresh() {
-		if err = c.renew(ctx); c.timedOut {
+		err = c.renew(ctx)
+		if c.timedOut {
 			err = cmp.Or(c.abandonIfBlocking(ctx), err)
 		}
 	}

@@ -45,7 +45,8 @@ func TestCheckReads_GetMoreTimeOnlyWhileAllMembersAreSlow(t *testing.T) {
 				cancel()
 				passed = append(passed, err == nil)
 			}
-			if reads.running.Wait(); !slices.Equal(passed, round.want) {
+			reads.running.Wait()
+			if !slices.Equal(passed, round.want) {
 				t.Errorf("round %d, with a timeout of %v: %v, want %v", i, timeout, passed, round.want)
 			}
 		}
