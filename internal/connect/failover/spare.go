@@ -98,7 +98,7 @@ func (p *Pool) trySpare(e *Endpoint, current *link, limit time.Duration) {
 
 // useLinkLocked records the current link of an endpoint. If a spare one has replaced its predecessor, the endpoint's other
 // connections probably lead to the failed member too, so their calls move. After a planned replacement, only streams move.
-// Other calls end by themselves, and interrupting one could lose its response, such as the claim of a job's last attempt.
+// Requests finish where they are, since interrupting one could lose its response, such as the claim of a job's last attempt.
 func (e *Endpoint) useLinkLocked(l *link) {
 	if e.link == l {
 		return

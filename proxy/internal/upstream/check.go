@@ -39,6 +39,7 @@ func (u *Upstream) probe(ctx context.Context) bool {
 		})
 	}
 	checks.Wait()
+	u.reads.endRound()
 	if replaced.Load() && u.Health() != nil { // the next check adopts the new cluster
 		u.options.Logger.Warn("the endpoints belong to another cluster now", "former", fmt.Sprintf("%x", u.cluster.Swap(0)))
 	} else if ctx.Err() == nil {

@@ -32,6 +32,10 @@ type checkReads struct {
 	mu struct {
 		sync.Mutex
 		fastest time.Duration // of the reads that have succeeded since nextTimeout; 0 if none has
+
+		// The pending reads share this context. It is nil before the first of them.
+		ctx    context.Context
+		cancel context.CancelFunc
 	}
 }
 
@@ -44,6 +48,25 @@ func (c *checkReads) nextTimeout() time.Duration {
 	return timeout
 }
 
+// endRound cancels the remaining reads if one has succeeded, since only the fastest matters.
+func (c *checkReads) endRound() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.fastest != 0 && c.mu.ctx != nil {
+		c.mu.cancel()
+		c.mu.ctx = nil
+	}
+}
+
+func (c *checkReads) sharedContext() context.Context {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.ctx == nil {
+		c.mu.ctx, c.mu.cancel = context.WithCancel(context.Background())
+	}
+	return c.mu.ctx
+}
+
 func (c *checkReads) record(took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,9 +76,9 @@ func (c *checkReads) record(took time.Duration) {
 // send starts a read at an endpoint, and waits for its result until ctx ends.
 func (c *checkReads) send(ctx context.Context, conn grpc.ClientConnInterface, e *failover.Endpoint) (*pb.RangeResponse, error) {
 	var response *pb.RangeResponse
-	result := make(chan error, 1)
+	shared, result := c.sharedContext(), make(chan error, 1)
 	c.running.Go(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeoutMax)
+		ctx, cancel := context.WithTimeout(shared, checkTimeoutMax)
 		defer cancel()
 		// The member must not seem unhealthy because the calls of clients fill the connection.
 		ctx = metadata.AppendToOutgoingContext(failover.Pin(ctx, e), rpc.Urgent, "true")

@@ -24,7 +24,7 @@ func (d delayed) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallO
 }
 
 func TestCheckReads_GetMoreTimeOnlyWhileAllMembersAreSlow(t *testing.T) {
-	const fast, slow, hung = time.Millisecond, 3 * time.Second, time.Hour
+	const fast, slow, hung = time.Millisecond, 4 * time.Second, time.Hour
 	synctest.Test(t, func(t *testing.T) {
 		var reads checkReads
 		for i, round := range []struct {
@@ -45,7 +45,12 @@ func TestCheckReads_GetMoreTimeOnlyWhileAllMembersAreSlow(t *testing.T) {
 				cancel()
 				passed = append(passed, err == nil)
 			}
+			ended := time.Now()
+			reads.endRound()
 			reads.running.Wait()
+			if passed[0] && time.Since(ended) > 0 {
+				t.Errorf("round %d: a read has continued although a member has passed", i)
+			}
 			if !slices.Equal(passed, round.want) {
 				t.Errorf("round %d, with a timeout of %v: %v, want %v", i, timeout, passed, round.want)
 			}
