@@ -3,11 +3,12 @@
 package crash
 
 import (
+	"bufio"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,16 +26,25 @@ func TestLeakedConnections_AreReported(t *testing.T) {
 	c.start(full, "new")
 	c.start(other, "new")
 	c.ready()
-	for leaked := 0; ; leaked++ {
+	isServed := func(conn net.Conn) bool {
+		fmt.Fprint(conn, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		return err == nil && response.Body.Close() == nil
+	}
+	var leaked []net.Conn
+	for range 101 {
 		conn, err := net.Dial("tcp", full.addr)
-		if err != nil || leaked > 100 {
-			t.Fatalf("after %d connections: %v", leaked, err)
+		if err != nil {
+			t.Fatalf("after %d connections: %v", len(leaked), err)
 		}
 		defer conn.Close()
-		fmt.Fprint(conn, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		if _, err := io.ReadFull(conn, make([]byte, 1)); err != nil {
-			break // rejected
+		if isServed(conn) {
+			leaked = append(leaked, conn)
 		}
+	}
+	// The member has rejected the last connections, or closed the first ones if they were idle for long enough.
+	if open := slices.DeleteFunc(leaked, func(conn net.Conn) bool { return !isServed(conn) }); len(open) > 100 {
+		t.Fatalf("%d connections are open", len(open))
 	}
 	response, err := http.Get(probes + "/livez")
 	if err != nil || response.StatusCode != http.StatusOK {
