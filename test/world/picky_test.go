@@ -49,7 +49,7 @@ func (s *service) dislikes(ctx context.Context, version string) bool {
 	if r.kind == panickingRelease && !s.p.canPanic() {
 		return false
 	}
-	if w.unfinishedRelease(folderPrefix) != 0 || !w.storesOtherVersion(ctx, version) {
+	if !w.isUnpromoted(ctx, version) {
 		return false
 	}
 	if r.victim.CompareAndSwap(nil, m) && r.kind != sickRelease {

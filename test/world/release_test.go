@@ -105,7 +105,7 @@ func (s *service) checkClone(version string) error {
 	w := s.p.w
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
-	isUnpromoted := w.storesOtherVersion(ctx, version)
+	isUnpromoted := w.isUnpromoted(ctx, version)
 	_, isRunning := w.releases.candidates.Load(version)
 	if isUnpromoted && isRunning && s.machine() != s.original {
 		return fmt.Errorf("a clone of %s has got the candidate %s", s.original, version)
@@ -113,8 +113,12 @@ func (s *service) checkClone(version string) error {
 	return nil
 }
 
-// storesOtherVersion reports whether the folder is known to have a different version.
-func (w *world) storesOtherVersion(ctx context.Context, version string) bool {
+// isUnpromoted reports whether a version is known not to be promoted. The folder alone does not tell: while a promoted release is
+// written in several transactions, all machines must already have the whole of it (RO2).
+func (w *world) isUnpromoted(ctx context.Context, version string) bool {
+	if w.unfinishedRelease(folderPrefix) != 0 {
+		return false
+	}
 	stored, err := w.observer.Get(ctx, folderPrefix+"version")
 	return err == nil && stored.Count == 1 && string(stored.Kvs[0].Value) != version
 }
