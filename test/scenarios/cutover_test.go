@@ -43,6 +43,12 @@ func (m *member) startCommand(args ...string) (stop func()) {
 	})
 }
 
+// redirectTo sends the clients of this member to another.
+func (m *member) redirectTo(other *member) {
+	address := func(m *member) netip.AddrPort { return netip.MustParseAddrPort(strings.TrimPrefix(m.url, "http://")) }
+	m.c.clients.Redirect(map[netip.AddrPort]netip.AddrPort{address(m): address(other)})
+}
+
 func TestCutover_EndsNoWorkerOrWaitingLock(t *testing.T) {
 	withCluster(t, nil, func(t *testing.T, c *cluster) {
 		source, standby := c.members[1], c.startStandby()
@@ -67,13 +73,31 @@ func TestCutover_EndsNoWorkerOrWaitingLock(t *testing.T) {
 		defer work(source, "source")()
 		time.Sleep(15 * time.Second) // the leases of the source's clients expire
 
-		address := func(m *member) netip.AddrPort { return netip.MustParseAddrPort(strings.TrimPrefix(m.url, "http://")) }
-		c.clients.Redirect(map[netip.AddrPort]netip.AddrPort{address(source): address(standby)})
+		source.redirectTo(standby)
 		promoted := c.client(standby)
 		wait.For(t, "both jobs, and three entries of the lock", func() bool {
 			r, err := promoted.Get(within(t), "l/", clientv3.WithPrefix())
 			return err == nil && r.Count == 3 && len(done) == 2
 		})
+	})
+}
+
+// The store is replaced between two renewals, so the waiter sees no error.
+func TestLock_WaiterJoinsAgainAtAStoreThatLacksItsEntry(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		source, standby := c.members[1], c.startStandby()
+		standby.host.Separate(c.members[0].host)
+		must(t, standby.promote(true))
+		must(t, errorOf(c.all.Put(within(t), "l/holder", "")))
+		defer source.startCommand("lock", "l", "--ttl=60")()
+		time.Sleep(2 * time.Second)
+
+		source.redirectTo(standby)
+		source.kill()
+		time.Sleep(time.Minute)
+		if r, err := c.client(standby).Get(within(t), "l/", clientv3.WithPrefix()); err != nil || r.Count != 1 {
+			t.Errorf("the entries: %v, %v", r, err)
+		}
 	})
 }
 

@@ -157,7 +157,7 @@ func (h *Holder) outlasts(err error) bool {
 	return failover.Misdirected(err) && (h.wait.limit == nil || *h.wait.limit > 0)
 }
 
-// awaitLock is lock.Hold, but starts over if a cutover or an outage has cost the request its place in line.
+// awaitLock is lock.Hold, but starts over if a cutover, a restore or an outage has cost the request its place in line.
 func (h *Holder) awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Store, r lock.Request) (*lock.Held, error) {
 	var interrupted time.Time // of the last transient error
 	var causes outage.Causes
@@ -173,6 +173,7 @@ func (h *Holder) awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Stor
 		switch {
 		case time.Since(began) >= limit:
 			return held, err
+		case errors.Is(err, lock.ErrForgotten):
 		case errors.Is(err, lock.ErrDropped) && time.Since(interrupted) < r.TTL+r.Timeout:
 			// The lease has expired. Without a recent error, an operator has removed the entry.
 		case !failover.Transient(err):

@@ -77,6 +77,10 @@ var ErrLost = coord.Errorf(http.StatusGone, "the lock was lost: its session is e
 var ErrDropped = coord.Errorf(http.StatusGone,
 	"the lock was not acquired: the client's lease expired, or its key was deleted, while it was waiting")
 
+// ErrForgotten is ErrDropped if the store's history does not show that the entry was deleted. The usual cause is a restore or a
+// forced promotion.
+var ErrForgotten = fmt.Errorf("%w", ErrDropped)
+
 // Grant is an entry, which holds the lock once Acquire has returned it.
 type Grant struct {
 	Name  string
@@ -126,15 +130,29 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 	}
 	c.store, c.patient = s.WithCallTimeout(c.callTimeout()), s.WithCallTimeout(min(r.Timeout, c.grant.TTL))
 	err := c.wait(ctx)
-	if errors.Is(err, ErrLost) {
-		err = ErrDropped
-	}
 	rejected, _ := errors.AsType[*coord.Error](err)
 	conflict := rejected != nil && rejected.Status == http.StatusConflict
 	if err != nil && (r.Ticket == "" || conflict) {
 		_ = revoke(ctx, s, c.grant.Lease, r.Timeout) // otherwise the lease expires
 	}
+	if errors.Is(err, ErrLost) {
+		err = c.explainLoss(ctx)
+	}
 	return c.grant, err
+}
+
+// explainLoss returns the error for a waiter whose entry is gone. A deleted entry still exists at the revision at which the waiter
+// last saw it. That revision is recent, so an ordinary compaction has rarely removed it.
+func (c *contender) explainLoss(ctx context.Context) error {
+	g := c.grant
+	if g.Token == 0 {
+		return ErrDropped
+	}
+	r, err := c.store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(g.Key), Revision: max(g.Revision, g.Token), CountOnly: true})
+	if err != nil || r.Count == 0 {
+		return ErrForgotten
+	}
+	return ErrDropped
 }
 
 func revoke(ctx context.Context, s coord.Store, lease int64, timeout time.Duration) error {
