@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// tieredFunctions are the functions of package testenv whose effect differs between the two tiers.
-var tieredFunctions = []string{"testenv.Full", "testenv.ByTier", "testenv.Duration"}
+// tieredFunctions are the functions whose effect differs between the two tiers.
+var tieredFunctions = []string{"testenv.Full", "testenv.ByTier", "testenv.Duration", "cluster.InEachSetting"}
 
 // implicit are the names of declarations that run before any test, although no test refers to them.
 var implicit = []string{"TestMain", "init", "_"}

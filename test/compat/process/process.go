@@ -8,7 +8,6 @@ package process
 import (
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os/exec"
@@ -20,7 +19,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -198,40 +196,13 @@ func (s *Server) mustServe(t testing.TB) {
 	}
 }
 
-// probe returns nil once linearizable reads succeed, and the server has
-// finished the writes that follow its start: etcd stores the cluster version
-// (since 3.6), and kvorum the name of the member.
 func (s *Server) probe(ctx context.Context) error {
 	conn, err := s.dial()
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	_, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("ready")}, grpc.WaitForReady(true))
-	if err != nil && strings.Contains(err.Error(), "user name is empty") {
-		return nil // it serves, but only users
-	}
-	if err != nil {
-		return err
-	}
-
-	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	stored, running := minor(status.StorageVersion), minor(status.Version)
-	if stored != running && (stored != "" || running >= "3.6") {
-		return fmt.Errorf("its storage version is %q, not %q", stored, running)
-	}
-
-	list, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
-	if err != nil {
-		return err
-	}
-	if slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.ID == status.Header.MemberId && m.Name == "" }) {
-		return errors.New("it has not published its name")
-	}
-	return nil
+	return harness.Serves(ctx, conn)
 }
 
 // AwaitFormat waits until a new cluster has raised its data format, which happens shortly after it starts to serve. Until
@@ -241,21 +212,10 @@ func (s *Server) AwaitFormat(t testing.TB) {
 	s.process().AwaitOutput(t, "committed the history ID")
 }
 
-// minor returns the first two numbers of a version.
-func minor(version string) string {
-	parts := strings.SplitN(version, ".", 3)
-	return strings.Join(parts[:min(2, len(parts))], ".")
-}
-
 func (s *Server) dial() (*grpc.ClientConn, error) {
 	return grpc.NewClient(s.ClientAddr,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		// The first attempt fails, because the server does not listen yet.
-		// Retry soon, but give each attempt enough time.
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1, MaxDelay: time.Second},
-			MinConnectTimeout: 20 * time.Second,
-		}),
+		harness.Redial,
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 }
 
