@@ -44,11 +44,11 @@ var entries = []cli.Entry{
 	{New: dirs.RmCommand, Group: cli.GroupDirectories, Places: cli.InKvorum},
 
 	{New: folders.ApplyCommand, Group: cli.GroupFolders, Places: cli.InKvorum | cli.Common},
-	{New: folders.ReleaseCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
+	{New: folders.ReleaseCommand, Group: cli.GroupFolders, Places: cli.InKvorum | cli.Common},
 	{New: folders.ExportCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
 	{New: folders.CopyCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
 	{New: folders.MoveCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
-	{New: syncdir.Command, Group: cli.GroupFolders, Places: cli.InKvorum},
+	{New: syncdir.Command, Group: cli.GroupFolders, Places: cli.InKvorum | cli.Common},
 	{New: syncdir.MachinesCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
 
 	{New: discovery.RegisterCommand, Group: cli.GroupServices, Places: cli.InKvorum | cli.Common},

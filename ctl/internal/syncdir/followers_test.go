@@ -233,6 +233,7 @@ var followers = map[string]func(*site) func(context.Context){
 		sy.cmd.SetErr(io.Discard)
 		sy.shell = &shell{output: io.Discard, logf: sy.logf}
 		must(s.t, sy.configure([]string{s.Prefix, dir}))
+		sy.vault.Dirs = []string{s.t.TempDir()}
 		sy.follower.Targets[0].Health = s.health() // a process would run in real time
 		sy.follower.Targets[0].Name = "etc"        // as if each process had its own disk
 		must(s.t, sy.follower.Prepare())

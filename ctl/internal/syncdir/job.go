@@ -105,7 +105,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 		return keys.Err
 	}
 	j.logCandidate(s.logf, keys.Selection)
-	if err := j.endTrial(ctx, keys, s.logf); err != nil {
+	if err := j.endTrial(ctx, s, keys); err != nil {
 		return err
 	}
 	err := j.writeAll(ctx, s, keys)
@@ -123,7 +123,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 // writeAll makes the outputs match the keys.
 func (j *job) writeAll(ctx context.Context, s *syncer, keys *release.Snapshot) error {
 	u := update{
-		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
+		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf, vault: &s.vault,
 		origin: originOf(keys.Lineage, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,
 		snapshotKeeps: func(recorded lineage.Source) (bool, error) { return keys.Keeps(ctx, recorded) },
 		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
@@ -205,11 +205,11 @@ func (j *job) commit(changes []change) error {
 	}
 	due := j.marked()
 	if !due && j.reload != "" {
-		r, dir := j.outputs[0].replacer(), filepath.Dir(j.outputs[0].mark())
-		if err := cmp.Or(r.MkdirAll(dir), r.Touch(j.outputs[0].mark())); err != nil {
+		first := j.outputs[0]
+		if err := cmp.Or(first.makeTree(), first.replacer().Touch(first.mark())); err != nil {
 			return err
 		}
-		_ = durable.SyncDir(dir) // a file system without it fails when the files are written
+		_ = durable.SyncDir(filepath.Dir(first.mark())) // a file system without it fails when the files are written
 	}
 	var err error
 	for _, c := range changes {

@@ -3,6 +3,7 @@ package syncdir
 import (
 	"crypto/sha256"
 	"fmt"
+	"strings"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
@@ -25,7 +26,18 @@ func originOf(history lineage.ID, prefixes []string) origin {
 	if history.IsZero() {
 		return unknownOrigin
 	}
-	return origin(fmt.Sprintf("%s %.8x", history, sha256.Sum256(fmt.Appendf(nil, "%q", prefixes))))
+	return origin(fmt.Sprint(history, " ", folderHash(prefixes)))
+}
+
+// folderHash identifies the prefixes of a job in stored records.
+func folderHash(prefixes []string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q", prefixes)))
+}
+
+// folder returns the folderHash, or "".
+func (o origin) folder() string {
+	_, hash, _ := strings.Cut(string(o), " ")
+	return hash
 }
 
 // recordOrigin marks a file as rendered from the keys of the update.

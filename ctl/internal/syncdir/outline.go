@@ -16,16 +16,25 @@ import (
 // file has an attribute, for the reason given at originAttribute.
 const outlineFile, outlineAttribute = ".kvorum-release", "user.kvorum.release"
 
-// loadOutline returns the first outline that an output has stored. A damaged one counts as none.
+// A storedOutline is the format of both, which later versions must keep reading.
+type storedOutline struct {
+	release.Outline
+	Folder string `json:"folder,omitempty"` // see folderHash; version 0.9.0 has not stored it
+}
+
+// loadOutline returns the first outline that an output has stored. One that is damaged or of another folder counts as none.
 func (j *job) loadOutline(logf logFunc) release.Outline {
 	for _, o := range j.outputs {
-		var outline release.Outline
+		var stored storedOutline
 		text := o.outline()
-		err := json.Unmarshal(text, &outline)
-		if err == nil {
-			return outline
+		err := json.Unmarshal(text, &stored)
+		if f, ok := o.(*file); ok && stored.Folder == "" {
+			stored.Folder = origin(durable.Attribute(f.name, originAttribute)).folder()
 		}
-		if len(text) > 0 {
+		if err == nil && (stored.Folder == "" || stored.Folder == folderHash(j.prefixes)) {
+			return stored.Outline
+		}
+		if err != nil && len(text) > 0 {
 			logf("Warning: the record of the release in %s is damaged, and is ignored: %v.", o.path(), err)
 		}
 		if _, ok := o.(*directory); ok { // deleting its file must give up the copy, also for the templates
@@ -38,7 +47,7 @@ func (j *job) loadOutline(logf logFunc) release.Outline {
 func (j *job) storeOutline(outline release.Outline) (err error) {
 	var text []byte
 	if !outline.IsZero() {
-		text, _ = json.Marshal(outline) // numbers always encode
+		text, _ = json.Marshal(storedOutline{outline, folderHash(j.prefixes)}) // numbers and hashes always encode
 	}
 	for _, o := range j.outputs {
 		err = errors.Join(err, o.setOutline(text))

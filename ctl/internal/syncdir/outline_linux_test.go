@@ -36,6 +36,31 @@ func TestStoredOutline_RemainsReadable(t *testing.T) {
 	check(&file{name: dir + "/conf"})
 }
 
+// The sample has the field that version 0.10.0 has added.
+func TestLoadOutline_IgnoresAnotherFolder(t *testing.T) {
+	const sample = `{"keys":[3140320430],"folder":"faad34b16f14cf0f"}`
+	dir := t.TempDir()
+	must(t, os.WriteFile(dir+"/.kvorum-release", []byte(sample), 0o600))
+	must(t, os.WriteFile(dir+"/conf", nil, 0o600))
+	outputs := []output{&directory{name: dir}}
+	durable.Replacer{}.SetAttribute(dir+"/conf", outlineAttribute, `{"keys":[3140320430]}`) // as version 0.9.0 does
+	durable.Replacer{}.SetAttribute(dir+"/conf", originAttribute, string(originOf(lineage.ID{1}, []string{"/c/"})))
+	if durable.Attribute(dir+"/conf", originAttribute) != "" {
+		outputs = append(outputs, &file{name: dir + "/conf"})
+	}
+	for _, o := range outputs {
+		own, other := job{outputs: []output{o}, prefixes: []string{"/c/"}}, job{outputs: []output{o}, prefixes: []string{"/d/"}}
+		outline := own.loadOutline(t.Errorf)
+		if outline.IsZero() || !other.loadOutline(t.Errorf).IsZero() {
+			t.Errorf("the record of %s does not apply to exactly its folder", o.path())
+		}
+		must(t, other.storeOutline(outline))
+		if !own.loadOutline(t.Errorf).IsZero() {
+			t.Errorf("the new record of %s applies to another folder", o.path())
+		}
+	}
+}
+
 func TestLoadOutline_WarnsOfDamage(t *testing.T) {
 	dir, warned := t.TempDir(), false
 	must(t, os.WriteFile(filepath.Join(dir, outlineFile), []byte(`{"keys":[1,`), 0o600))

@@ -25,7 +25,9 @@ type output interface {
 	mark() string  // the file that exists while the reload command has to run
 	missing() bool // something that it has written was deleted
 	replacer() durable.Replacer
-	undo() folder.Undo
+	undo(*folder.Vault) folder.Undo
+	tree() string    // the directory that a service reads
+	makeTree() error // creates it if it is missing
 
 	outline() []byte              // what setOutline has stored
 	setOutline(text []byte) error // nil removes it
@@ -51,7 +53,8 @@ type update struct {
 	check   func(src, dest string) error // nil: none
 	logf    logFunc
 	trial   folder.Trial // zero unless the keys are a candidate
-	lost    error        // why the keys, of which there are some, must not replace existing files; or nil
+	vault   *folder.Vault
+	lost    error // why the keys, of which there are some, must not replace existing files; or nil
 
 	// These decide whether an empty folder may change the files.
 	origin        origin
@@ -89,7 +92,10 @@ func (d *directory) missing() bool { return d.written != nil && folder.Missing(d
 func (d *directory) discard()      { d.next = update{} }
 
 func (d *directory) replacer() durable.Replacer { return d.access }
-func (d *directory) undo() folder.Undo          { return folder.DirectoryUndo(d.access, d.name) }
+func (d *directory) tree() string               { return d.name }
+func (d *directory) makeTree() error            { return d.access.MkdirAll(d.name) }
+
+func (d *directory) undo(v *folder.Vault) folder.Undo { return v.Directory(d.access, d.name) }
 
 func (d *directory) prepare(u update) (change, error) {
 	if u.lost != nil {
@@ -137,7 +143,10 @@ func (d *directory) commit() (bool, error) {
 // write writes the keys whose names are valid for files, and returns them.
 func (d *directory) write(dir string, last *folder.Folder, trial folder.Trial) (folder.Folder, folder.Changes, error) {
 	keys := d.next.keys
-	o := folder.WriteOptions{Replacer: d.next.warning(d.access), Source: d.next.sourceOfDirectory(), Trial: trial, RemembersAccess: true}
+	o := folder.WriteOptions{
+		Replacer: d.next.warning(d.access), Source: d.next.sourceOfDirectory(), RemembersAccess: true,
+		Trial: trial, Undo: d.undo(d.next.vault),
+	}
 	c, err := folder.WriteWith(o, dir, keys, last)
 	long, ok := errors.AsType[*folder.LongNames](err)
 	if !ok {
@@ -159,12 +168,41 @@ type file struct {
 	name     string
 	access   durable.Replacer
 	template render.Template
-	noop     bool // changes are only logged
+	noop     bool       // changes are only logged
+	within   *directory // the job's directory, if the file lies in it
 }
 
 func (f *file) path() string               { return f.name }
 func (f *file) replacer() durable.Replacer { return f.access }
-func (f *file) undo() folder.Undo          { return folder.FileUndo(f.access, f.name) }
+func (f *file) tree() string               { return filepath.Dir(durable.Resolve(f.name)) }
+
+func (f *file) undo(v *folder.Vault) folder.Undo { return v.File(f.access, f.name) }
+
+// makeTree gives the owner only those directories that lie in the job's directory.
+func (f *file) makeTree() error {
+	if _, err := os.Stat(filepath.Dir(f.name)); err == nil || f.within == nil {
+		return f.access.MkdirParents(f.name)
+	}
+	if err := f.within.makeTree(); err != nil {
+		return err
+	}
+	root, err := f.access.OpenRoot(f.within.name)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return f.access.MkdirAllIn(root, relative(f.within.name, filepath.Dir(f.name)))
+}
+
+// relative returns the path from a directory to a name, or "" if the name does not lie at or below it.
+func relative(dir, name string) string {
+	dir, _ = filepath.Abs(dir) // without a working directory, the write fails too
+	name, _ = filepath.Abs(name)
+	if path, err := filepath.Rel(dir, name); err == nil && filepath.IsLocal(path) {
+		return path
+	}
+	return ""
+}
 
 func (f *file) mark() string {
 	return filepath.Join(filepath.Dir(f.name), "."+filepath.Base(f.name)+".kvorum-run")
@@ -217,7 +255,7 @@ func (f *file) prepare(u update) (change, error) {
 			return nil, cmp.Or(err, folder.ErrNoKeys)
 		}
 	}
-	if err := f.access.MkdirAll(filepath.Dir(f.name)); err != nil {
+	if err := f.makeTree(); err != nil {
 		return nil, err
 	}
 	r, err := u.warning(f.access).Prepare(f.name, durable.Bytes(content))
@@ -239,7 +277,7 @@ func (f *file) prepare(u update) (change, error) {
 		if r.Path() == "" { // a device or pipe has no content to keep
 			return nil
 		}
-		return f.undo().SaveFile(u.trial)
+		return f.undo(u.vault).SaveFile(u.trial)
 	}
 	return fileChange{r, save, func() {
 		u.logf("%s: written, revision %d", f.name, revision)

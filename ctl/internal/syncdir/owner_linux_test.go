@@ -35,6 +35,10 @@ func TestSync_OwnerCannotRedirectWrites(t *testing.T) {
 			dir := t.TempDir()
 			t.Chdir(dir)
 			must(t, os.MkdirAll("other/empty", 0o755))
+			for _, owned := range []string{"conf", "conf/d", "etc"} {
+				must(t, os.Mkdir(owned, 0o755))
+				must(t, os.Chown(owned, 1, 2))
+			}
 			must(t, os.WriteFile("other/file", []byte("private"), 0o600))
 			must(t, os.WriteFile("t", []byte(`{{key "a"}}`), 0o600))
 			o := options{owner: "1:2", check: "test -e {{.src}}", reload: "true", templates: []string{"t:conf/d/file"}}

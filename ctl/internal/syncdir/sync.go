@@ -5,6 +5,7 @@ package syncdir
 import (
 	"cmp"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -71,7 +72,7 @@ func Command(a *cli.App) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "sync <folder> [directory]",
-		Short: "Keep files in sync with a folder of keys, and run a command after changes",
+		Short: "Keep files in sync with a folder, and run a command after changes",
 		Long:  help,
 		Example: `
 {{program}} sync /config/ /etc/shop --exec "systemctl reload shop" --report
@@ -105,7 +106,7 @@ func Command(a *cli.App) *cobra.Command {
 	fs.StringArrayVar(&o.templates, "template", nil, "write a file from a template, as TEMPLATE:FILE; can be repeated")
 	fs.StringVar(&o.confd, "confd", "", "directory with confd's conf.d and templates")
 	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
-	fs.StringVar(&o.owner, "owner", "", "owner of the files and new directories, as USER, USER:GROUP or :GROUP (default: unchanged)")
+	fs.StringVar(&o.owner, "owner", "", "owner of the files, the directory and new subdirectories, as USER, USER:GROUP or :GROUP (default: unchanged)")
 	fs.BoolVar(&o.dotfiles, "dotfiles", false, folders.DotfilesUsage)
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
 	fs.DurationVar(&o.settle, "settle", release.DefaultSettle,
@@ -190,8 +191,10 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 	if err != nil {
 		return nil, exit.BadArgsf("%w", err)
 	}
+	var dir *directory
 	if len(args) > 1 && args[1] != "" {
-		j.outputs = append(j.outputs, &directory{name: args[1], access: access, dotfiles: o.dotfiles})
+		dir = &directory{name: args[1], access: access, dotfiles: o.dotfiles}
+		j.outputs = append(j.outputs, dir)
 	}
 	for _, text := range o.templates {
 		source, name, _ := strings.Cut(text, ":")
@@ -199,6 +202,9 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 			return nil, exit.BadArgsf("--template %q: expected TEMPLATE:FILE", text)
 		}
 		f := &file{name: name, access: access, template: render.Template{File: source, Legacy: o.legacyTemplates}}
+		if dir != nil && relative(dir.name, filepath.Dir(name)) != "" {
+			f.within = dir
+		}
 		if err := f.template.Check(); err != nil {
 			return nil, &exit.Failure{Code: exit.InvalidInput, Err: err}
 		}

@@ -35,7 +35,8 @@ type syncer struct {
 	options
 	cmd       *cobra.Command
 	jobs      []*job
-	follower  release.Follower  // it has a target for each job
+	follower  release.Follower // it has a target for each job
+	vault     folder.Vault
 	resources map[string]string // with --confd: the files from which the jobs were made
 
 	session  *cli.Session
@@ -53,7 +54,7 @@ func (s *syncer) logf(format string, args ...any) { cli.Logf(s.cmd, format, args
 
 // prepare creates the follower of the jobs.
 func (s *syncer) prepare() (err error) {
-	s.reportProblems = map[string]string{}
+	s.reportProblems, s.vault = map[string]string{}, s.newVault()
 	s.follower = release.Follower{
 		Machine: s.machine, Tags: s.tags, IgnoresReleases: !s.report, Once: s.once,
 		Settle: s.settle, Gather: gatherTime, AlwaysSettle: s.alwaysSettle,

@@ -32,9 +32,11 @@ var drawnNames = []string{"a", "b", "d", "d/x", "d/y", "d/e/x", "f/x", "f/y", "g
 // A host is a site whose machine has a directory and a template on a disk that outlasts its processes.
 type host struct {
 	*site
-	random *rand.Rand
-	dir    string
-	loaded []string // the files at the last reload
+	random  *rand.Rand
+	dir     string
+	service *service
+	state   []string // the directories for the originals
+	loaded  []string // the files at the last reload
 }
 
 func (h *host) agent(template string) func(context.Context) {
@@ -43,8 +45,12 @@ func (h *host) agent(template string) func(context.Context) {
 	sy.cmd.SetErr(io.Discard)
 	sy.shell = &shell{output: io.Discard, logf: sy.logf}
 	must(h.t, sy.configure([]string{h.Prefix, h.dir + "/etc"}))
+	sy.vault.Dirs = h.state
 	reload := func(context.Context, string) error {
 		h.loaded = h.contents()
+		if err := h.service.read(false); err != nil {
+			h.t.Errorf("at a reload: %v", err)
+		}
 		return nil
 	}
 	return func(ctx context.Context) { _ = sy.follower.Run(sh.WithRunner(ctx, reload), h.Store, h.Timeout) }
@@ -89,9 +95,9 @@ func (h *host) inventory() []string {
 // tamper does what an administrator does by hand, also at names that a candidate may use.
 func (h *host) tamper() {
 	for _, create := range []func(){ // each fails if the name is in use
-		func() { _ = os.Mkdir(h.dir+"/etc/g", 0o750) },
+		func() { _ = os.Mkdir(h.dir+"/etc/g", 0o755) },
 		func() { _ = os.Symlink("elsewhere", h.dir+"/etc/f/y") },
-		func() { _ = syscall.Mknod(h.dir+"/etc/b", syscall.S_IFREG|0o600, 0) },
+		func() { _ = syscall.Mknod(h.dir+"/etc/b", syscall.S_IFREG|0o644, 0) },
 	} {
 		if h.random.IntN(2) == 0 {
 			create()
@@ -100,14 +106,25 @@ func (h *host) tamper() {
 	h.changeAccess()
 }
 
+// changeAccess sets random modes and owners with which the service can read its files.
 func (h *host) changeAccess() {
+	h.service.reading.Lock()
+	defer h.service.reading.Unlock()
 	h.walk(func(name string, info fs.FileInfo) {
 		if info.Mode().Type() == fs.ModeSymlink || strings.HasPrefix(info.Name(), ".") {
 			return
 		}
-		must(h.t, os.Chmod(name, 0o700|fs.FileMode(h.random.IntN(0o100))))
+		mode, uid, gid := 0o700|fs.FileMode(h.random.IntN(0o100)), h.random.IntN(3), h.random.IntN(3)
+		switch {
+		case uid == serviceID:
+		case gid == serviceID:
+			mode |= 0o050
+		default:
+			mode |= 0o055
+		}
+		must(h.t, os.Chmod(name, mode))
 		if os.Getuid() == 0 {
-			must(h.t, os.Chown(name, h.random.IntN(3), h.random.IntN(3)))
+			must(h.t, os.Chown(name, uid, gid))
 		}
 	})
 }
@@ -146,6 +163,7 @@ func (h *host) try(version int, meanwhile func()) (err error) {
 	if got, _ := os.ReadFile(h.dir + "/etc/version"); string(got) != fmt.Sprint(version) {
 		h.t.Errorf("the machine has version %s instead of the candidate %d", got, version)
 	}
+	must(h.t, h.service.read(false))
 	meanwhile()
 	defer time.Sleep(15 * time.Second) // a process that follows a crash takes no candidate for a while
 	return <-done
@@ -176,31 +194,17 @@ var withdrawals = []struct {
 	{"a kill and the loss of the store", func(h *host) { h.stop(true); h.abort(); h.replace("stray", 0); h.start() }},
 }
 
-func TestSync_OwnerCoversOnlyNewDirectories(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can give files away")
-	}
-	t.Chdir(t.TempDir())
-	must(t, os.WriteFile("t", []byte("text"), 0o600))
-	sy := &syncer{cmd: &cobra.Command{}, options: options{owner: "1:2", reload: "true", templates: []string{"t:conf/d/file"}}}
-	sy.cmd.SetErr(io.Discard)
-	sy.shell = &shell{output: io.Discard, logf: sy.logf}
-	defer sy.shell.close()
-	must(t, sy.configure([]string{"/c/", "etc/shop"}))
-	keys := &release.Snapshot{Keys: map[string][]byte{"/c/d/e/x": nil}}
-	must(t, sy.jobs[0].update(t.Context(), sy, keys))
-	for _, dir := range []string{".", "etc", "etc/shop", "etc/shop/d", "etc/shop/d/e", "conf", "conf/d"} {
-		var stat syscall.Stat_t
-		must(t, syscall.Stat(dir, &stat))
-		if isGiven := stat.Uid == 1 && stat.Gid == 2; isGiven == (dir == ".") {
-			t.Errorf("%s belongs to %d:%d", dir, stat.Uid, stat.Gid)
-		}
-	}
-}
-
-func withHost(t *testing.T, seed uint64, test func(*testing.T, *host)) {
+// withHost runs a test with a host that keeps its originals in a new directory below state, or in memory if that is empty.
+func withHost(t *testing.T, seed uint64, state string, test func(*testing.T, *host)) {
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
-		h, template := &host{random: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir()}, t.TempDir()+"/template"
+		h, template := &host{random: rand.New(rand.NewPCG(seed, 0)), service: startService(t)}, t.TempDir()+"/template"
+		h.dir = h.service.dir
+		if state != "" {
+			dir, err := os.MkdirTemp(state, "")
+			must(t, err)
+			h.state = []string{dir}
+			defer func() { must(t, os.Remove(dir)) }() // it fails if an original remains
+		}
 		must(t, os.WriteFile(template, []byte(`{{range keys ""}}{{.Key}}={{.Value}} {{end}}`), 0o600))
 		newAgent := func(s *site) func(context.Context) {
 			h.site = s
@@ -210,21 +214,68 @@ func withHost(t *testing.T, seed uint64, test func(*testing.T, *host)) {
 	})
 }
 
+// withoutInodes returns an inventory for originals that cannot be moved, so that a deleted directory returns as a new one.
+func withoutInodes(inventory []string) (lines []string) {
+	for _, line := range inventory {
+		line, _, _ = strings.Cut(line, " inode ")
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+// access returns the contents, modes and owners of the service's files.
+func (h *host) access() []string {
+	return slices.DeleteFunc(withoutInodes(h.inventory()), func(line string) bool { return strings.Contains(line, "/.") })
+}
+
 func TestSync_WithdrawnCandidatesLeaveNoTrace(t *testing.T) {
 	first := testenv.Seed(t)
-	for i := range testenv.ByTier[uint64](2, 12, 300) {
-		withHost(t, first+i, func(t *testing.T, h *host) {
+	for name, state := range map[string]string{"same file system": t.TempDir(), "another": "/dev/shm", "memory": ""} {
+		t.Run(name, func(t *testing.T) {
+			if _, err := os.Stat(state); err != nil && state != "" {
+				testenv.Missing(t, "%v", err)
+			}
+			for i := range testenv.ByTier[uint64](1, 8, 300) {
+				withHost(t, first+i, state, func(t *testing.T, h *host) {
+					inventory, possible := h.inventory, withdrawals
+					if name != "same file system" {
+						inventory = func() []string { return withoutInodes(h.inventory()) }
+					}
+					if state == "" { // the process must survive
+						possible = withdrawals[:1]
+					}
+					for version := 0; version < 8; version += 2 {
+						var tried []string
+						must(t, h.try(version, func() { tried = h.contents() }))
+						h.wantSame("after a promotion", tried, h.contents())
+						h.tamper()
+						before, withdrawal := inventory(), possible[h.random.IntN(len(possible))]
+						if h.try(version+1, func() { withdrawal.do(h) }) == nil {
+							t.Fatal("the candidate was promoted")
+						}
+						h.wantSame("after "+withdrawal.name, before, inventory())
+						h.wantSame("at the reload after "+withdrawal.name, h.contents(), h.loaded)
+					}
+				})
+			}
+		})
+	}
+}
+
+// Only the target outlasts the process, as in many containers.
+func TestSync_WithoutOriginalsTheKeysReplaceACandidate(t *testing.T) {
+	first := testenv.Seed(t)
+	for i := range testenv.ByTier[uint64](1, 8, 300) {
+		withHost(t, first+i, "", func(t *testing.T, h *host) {
 			for version := 0; version < 6; version += 2 {
-				var tried []string
-				must(t, h.try(version, func() { tried = h.contents() }))
-				h.wantSame("after a promotion", tried, h.contents())
-				h.tamper()
-				before, withdrawal := h.inventory(), withdrawals[h.random.IntN(len(withdrawals))]
-				if h.try(version+1, func() { withdrawal.do(h) }) == nil {
+				must(t, h.try(version, func() {}))
+				h.changeAccess()
+				before := h.access()
+				if h.try(version+1, func() { h.stop(true); h.abort(); h.start() }) == nil {
 					t.Fatal("the candidate was promoted")
 				}
-				h.wantSame("after "+withdrawal.name, before, h.inventory())
-				h.wantSame("at the reload after "+withdrawal.name, h.contents(), h.loaded)
+				h.wantSame("after a kill", before, h.access())
+				h.wantSame("at the reload", h.contents(), h.loaded)
 			}
 		})
 	}
@@ -233,21 +284,13 @@ func TestSync_WithdrawnCandidatesLeaveNoTrace(t *testing.T) {
 func TestSync_RollbackOfAPromotedReleaseRestoresModesAndOwners(t *testing.T) {
 	first := testenv.Seed(t)
 	for i := range testenv.ByTier[uint64](3, 12, 300) {
-		withHost(t, first+i, func(t *testing.T, h *host) {
-			access := func() (lines []string) {
-				for _, line := range h.inventory() {
-					if line, _, _ = strings.Cut(line, " inode "); !strings.Contains(line, "/.") {
-						lines = append(lines, line)
-					}
-				}
-				return lines
-			}
+		withHost(t, first+i, t.TempDir(), func(t *testing.T, h *host) {
 			good, err := h.Publish(t.Context(), h.propose(0))
 			must(t, err)
 			time.Sleep(time.Second)
 			for version := 1; version < 3; version++ {
 				h.changeAccess()
-				before := access()
+				before := h.access()
 				must(t, h.try(version, func() {}))
 				h.restart(false)
 				p, err := h.PlanRollback(t.Context(), good.Release.Number)
@@ -255,7 +298,7 @@ func TestSync_RollbackOfAPromotedReleaseRestoresModesAndOwners(t *testing.T) {
 				_, err = h.Publish(t.Context(), p)
 				must(t, err)
 				time.Sleep(time.Second)
-				h.wantSame("after the rollback", before, access())
+				h.wantSame("after the rollback", before, h.access())
 			}
 		})
 	}
@@ -264,7 +307,8 @@ func TestSync_RollbackOfAPromotedReleaseRestoresModesAndOwners(t *testing.T) {
 // The agent misses the end of the rollout, and returns to a later release that its check rejects.
 func TestSync_RestoresOnlyACandidateThatWasNotPromoted(t *testing.T) {
 	for want, isPromoted := range map[string]bool{"new": true, "good": false} {
-		dir := t.TempDir()
+		disk := t.TempDir()
+		dir := disk + "/etc"
 		var verdict error
 		agent := func(s *site) func(context.Context) {
 			s.value = func() string {
@@ -275,13 +319,14 @@ func TestSync_RestoresOnlyACandidateThatWasNotPromoted(t *testing.T) {
 			sy.cmd.SetErr(io.Discard)
 			sy.shell = &shell{output: io.Discard, logf: sy.logf}
 			must(t, sy.configure([]string{s.Prefix, dir}))
+			sy.vault.Dirs = []string{disk + "/state"}
 			check := func(context.Context, string) error { return verdict }
 			return func(ctx context.Context) { _ = sy.follower.Run(sh.WithRunner(ctx, check), s.Store, s.Timeout) }
 		}
 		withSite(t, agent, func(t *testing.T, s *site) {
 			end, during := s.rollOut("new", 5*time.Second), t.TempDir()
 			s.want(time.Second, "new", false)
-			must(t, os.CopyFS(during, os.DirFS(dir)))
+			must(t, os.CopyFS(during, os.DirFS(disk)))
 			if !isPromoted {
 				(&host{site: s}).abort()
 			}
@@ -290,7 +335,9 @@ func TestSync_RestoresOnlyACandidateThatWasNotPromoted(t *testing.T) {
 			}
 			s.stop(false)
 			s.add("/c/", "b")
-			dir, verdict = during, fs.ErrInvalid
+			must(t, os.RemoveAll(disk))
+			must(t, os.CopyFS(disk, os.DirFS(during)))
+			verdict = fs.ErrInvalid
 			s.start()
 			s.want(2*time.Second, want, true)
 			all, err := machines.Client{Store: s.Store, Timeout: s.Timeout}.List(t.Context(), s.Prefix)

@@ -151,20 +151,21 @@ func (r Replacer) open(name string, flag int) (*os.File, error) {
 	return t.OpenFile(name, flag, 0)
 }
 
-// Touch creates an empty private file, unless the name exists.
+// Touch creates an empty file that every user can read, unless the name exists.
 func (r Replacer) Touch(name string) error {
 	root, err := r.OpenRoot(filepath.Dir(name))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	f, err := root.OpenFile(filepath.Base(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := root.OpenFile(filepath.Base(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	switch {
 	case os.IsExist(err):
 		return nil
 	case err != nil:
 		return fmt.Errorf("%s: %w", root.Name(), err)
 	}
+	_ = f.Chmod(0o644) // despite the umask; a file system may have no modes
 	return f.Close()
 }
 

@@ -32,6 +32,8 @@ func readMetadata(path string, info fs.FileInfo) *metadata {
 	return &m
 }
 
+func (m *metadata) isRegular() bool { return m != nil && m.mode.IsRegular() }
+
 // copyTo gives a new file as much of the metadata as the process may set, except what r overrides.
 func (m *metadata) copyTo(f *os.File, r Replacer) error {
 	// Separately: any user may set one of their own groups, but only root an owner.

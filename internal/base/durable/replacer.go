@@ -29,6 +29,15 @@ type Replacer struct {
 	Warn func(text string)
 }
 
+// ForNotes returns the Replacer for the records that a program keeps among the files of r. They have no secrets, and do not get
+// the owner of those files. But if r overrides the umask for a reader of the files, that reader must not fail on the records.
+func (r Replacer) ForNotes() Replacer {
+	if r.setsOwner() || r.Mode&0o044 != 0 {
+		return Replacer{Mode: 0o644}
+	}
+	return Replacer{}
+}
+
 // Bytes returns a function that writes content.
 func Bytes(content []byte) func(io.Writer) error {
 	return func(w io.Writer) error {

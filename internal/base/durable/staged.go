@@ -29,32 +29,25 @@ func (r Replacer) Stage(root *os.Root, name, temp string, write func(io.Writer) 
 
 // StageWith is Stage for a file that had some access before it was deleted. former may be nil, and is ignored if the file exists.
 func (r Replacer) StageWith(root *os.Root, name, temp string, former *Access, write func(io.Writer) error) (*Staged, error) {
-	path := filepath.Join(root.Name(), name)
 	var old *metadata
 	if info, err := root.Lstat(name); err == nil {
-		old = readMetadata(path, info)
+		old = readMetadata(filepath.Join(root.Name(), name), info)
 	} else if former != nil {
 		old = former.metadata(fs.ModePerm)
 	}
-	inherits := old != nil && old.mode.IsRegular()
-	// The mode is never more permissive than the final one, because a process that opens the file can read it later.
-	mode := fs.FileMode(0o644)
-	if inherits || r.Mode != 0 {
-		mode = 0o600
-	}
-	f, err := root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	return r.stage(root, name, temp, old, write)
+}
+
+// stage is Stage for a file with some metadata, which may be nil.
+func (r Replacer) stage(root *os.Root, name, temp string, old *metadata, write func(io.Writer) error) (*Staged, error) {
+	path := filepath.Join(root.Name(), name)
+	f, err := r.create(root, temp, old)
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a temporary file in %s: %w", filepath.Dir(path), errors.Unwrap(err))
 	}
 	s := &Staged{replacer: r, root: root, name: name, temp: temp, file: f}
 	if err = write(f); err == nil {
-		err = r.setOwner(f) // before the mode gives a group any access
-	}
-	if err == nil && inherits {
-		err = old.copyTo(f, r)
-	}
-	if err == nil {
-		err = r.setMode(f)
+		err = r.setAccess(f, old) // even if create has, because a write clears the setuid bit
 	}
 	if err != nil {
 		s.Discard()
@@ -66,8 +59,39 @@ func (r Replacer) StageWith(root *os.Root, name, temp string, former *Access, wr
 	return s, nil
 }
 
+// create creates the temporary file for one with some metadata, which may be nil.
+//
+// Its access must never exceed the final one, because a process that opens the file can read it later. It should not be less
+// either, or a service that reads all files of the directory fails. So where the system allows it, a file with a custom access
+// gets that before its name.
+func (r Replacer) create(root *os.Root, temp string, old *metadata) (*os.File, error) {
+	mode := fs.FileMode(0o644)
+	if r.Mode != 0 || (old.isRegular() && (old.mode&0o044 != 0o044 || old.attributes[aclAttribute] != nil)) {
+		mode = 0o600
+	}
+	if mode == 0o600 || r.setsOwner() {
+		if f := createPrepared(root, temp, mode, func(f *os.File) error { return r.setAccess(f, old) }); f != nil {
+			return f, nil
+		}
+	}
+	return root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+}
+
+func (r Replacer) setAccess(f *os.File, old *metadata) error {
+	err := r.setOwner(f) // before the mode gives a group any access
+	if err == nil && old.isRegular() {
+		err = old.copyTo(f, r)
+	}
+	if err != nil {
+		return err
+	}
+	return r.setMode(f)
+}
+
+func (r Replacer) setsOwner() bool { return r.UID != nil || r.GID != nil }
+
 func (r Replacer) setOwner(f *os.File) error {
-	if r.UID == nil && r.GID == nil {
+	if !r.setsOwner() {
 		return nil
 	}
 	unchanged := -1

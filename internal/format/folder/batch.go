@@ -41,8 +41,14 @@ func (b *batch) stage(file string, content []byte) error {
 	if err := b.replacer.MkdirAllIn(b.root, path.Dir(file)); err != nil {
 		return err
 	}
-	temp := path.Join(path.Dir(file), stagedPrefix+rand.Text())
-	s, err := b.replacer.StageWith(b.root, file, temp, b.former[placeOf(file)], durable.Bytes(content))
+	return b.add(b.replacer.StageWith(b.root, file, stagedName(file), b.former[placeOf(file)], durable.Bytes(content)))
+}
+
+// stagedName returns a name for the temporary file that replaces another one.
+func stagedName(file string) string { return path.Join(path.Dir(file), stagedPrefix+rand.Text()) }
+
+// add takes the result of staging a file.
+func (b *batch) add(s *durable.Staged, err error) error {
 	if err != nil {
 		return err
 	}
@@ -74,8 +80,8 @@ func (b *batch) discard() {
 }
 
 // replaceDurably replaces one file. The change is durable when it returns.
-func replaceDurably(root *os.Root, file string, content []byte) error {
-	b := batch{root: root, each: true}
+func replaceDurably(r durable.Replacer, root *os.Root, file string, content []byte) error {
+	b := batch{root: root, replacer: r, each: true}
 	defer b.discard()
 	if b.holds(file, content) {
 		return nil
@@ -97,7 +103,7 @@ func WriteNote(r durable.Replacer, dir, name string, content []byte) error {
 		return err
 	}
 	defer root.Close()
-	return replaceDurably(root, name, content)
+	return replaceDurably(r.ForNotes(), root, name, content)
 }
 
 // removeStaged removes the temporary files that an interrupted batch has left beside the given files. They are

@@ -84,7 +84,7 @@ func (b *batch) rememberAccess(undo *journal, paths []string) error {
 		return err
 	}
 	text, _ := json.Marshal(append(kept[max(0, len(kept)-deletionsMax):], added...)) // the names of files are valid text
-	return replaceDurably(b.root, deletedFile, text)
+	return replaceDurably(b.replacer.ForNotes(), b.root, deletedFile, text)
 }
 
 // recreateDirectories creates those of some sorted directories that have a recorded access, and are missing.

@@ -3,10 +3,21 @@ package folder
 import (
 	"fmt"
 	"os/exec"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
 )
+
+func TestEnvExport_WarnsOfReadersThatExpandValues(t *testing.T) {
+	for value, warns := range map[string]bool{"pa$5word": true, "$2b$12$abc": true, "${HOME}": true, "5 $": false, "plain": false} {
+		got := strings.Join(listOf(folderOf(values{"db/password": value})).Warnings(Form{Format: Env}), "\n")
+		if strings.Contains(got, `"db/password" has a $, which Next.js, Vite`) != warns {
+			t.Errorf("%q causes the warnings %q", value, got)
+		}
+	}
+}
 
 func TestEnvExport_IsReadAlikeOrWarns(t *testing.T) {
 	testenv.Full(t)
@@ -18,7 +29,8 @@ func TestEnvExport_IsReadAlikeOrWarns(t *testing.T) {
 	add := func(value string) (warns bool) {
 		name := fmt.Sprint("V", len(all))
 		all[name] = []byte(value)
-		if warns = len(listOf(Of(map[string][]byte{name: all[name]})).Warnings(form)) > 0; !warns {
+		warnings := listOf(Of(map[string][]byte{name: all[name]})).Warnings(form)
+		if warns = slices.ContainsFunc(warnings, func(w string) bool { return strings.Contains(w, "Node or Python") }); !warns {
 			portable[name] = all[name]
 		}
 		return warns

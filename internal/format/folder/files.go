@@ -47,7 +47,8 @@ func Write(dir string, f Folder, last *Folder) (Changes, error) {
 type WriteOptions struct {
 	Replacer durable.Replacer // for the mode, the owner and warnings
 	Source   lineage.Source   // of the files in the directory; it decides whether a folder without keys deletes them
-	Trial    Trial            // unless it is zero, DirectoryUndo can take the changes back
+	Trial    Trial            // unless it is zero, Undo can take the changes back
+	Undo     Undo             // of the directory
 
 	RemembersAccess bool // a deleted file that returns gets its former mode and owner; see deletedFile
 }
@@ -99,7 +100,8 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 	mine := slices.Sorted(maps.Keys(wanted))
 	obsolete := slices.DeleteFunc(slices.Clone(old), func(file string) bool { return wanted[file] })
 
-	undo, err := DirectoryUndo(o.Replacer, dir).begin(root, o.Trial)
+	undo, err := o.Undo.begin(root, o.Trial)
+	defer undo.close()
 	if err == nil {
 		err = undo.save(slices.Concat([]string{StateFile}, directoriesOf(obsolete), obsolete))
 	}
@@ -116,7 +118,7 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 		marked = true
 		all := slices.Concat(old, mine)
 		slices.Sort(all)
-		return writeState(root, f, slices.Compact(all), true)
+		return writeState(o.Replacer, root, f, slices.Compact(all), true)
 	}
 	if first {
 		if err := mark(); err != nil {
@@ -162,7 +164,7 @@ func WriteWith(o WriteOptions, dir string, f Folder, last *Folder) (c Changes, e
 			return c, err
 		}
 	}
-	return c, writeState(root, f, mine, false)
+	return c, writeState(o.Replacer, root, f, mine, false)
 }
 
 // replace writes the files of some keys, and returns how many it has written.

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // StateFile is the file in a directory that says which folder the other files are a copy of. It contains a document
@@ -57,7 +59,7 @@ func readState(root *os.Root) (s state, err error) {
 }
 
 // writeState replaces StateFile. It records only the keys that have a lease.
-func writeState(root *os.Root, f Folder, files []string, incomplete bool) error {
+func writeState(r durable.Replacer, root *os.Root, f Folder, files []string, incomplete bool) error {
 	leased := Folder{Keys: map[string]Entry{}}
 	if !incomplete {
 		leased.Revision, leased.History = f.Revision, f.History
@@ -76,7 +78,7 @@ func writeState(root *os.Root, f Folder, files []string, incomplete bool) error 
 	if err != nil {
 		return err
 	}
-	return replaceDurably(root, StateFile, append(text, more...))
+	return replaceDurably(r.ForNotes(), root, StateFile, append(text, more...))
 }
 
 // errIncomplete is the error for a directory in which files are missing or old.

@@ -24,6 +24,7 @@ var (
 		LD_PRELOAD PATH SHELL`)
 
 	substitution = regexp.MustCompile("\\$[({]|`")
+	expansion    = regexp.MustCompile(`\$[\w{]`)
 	identifier   = regexp.MustCompile(`[A-Za-z_]\w*`)
 )
 
@@ -42,6 +43,10 @@ func (l *List) warnOfVariables(prefix string, w *Warnings) {
 		}
 		if _, portable := quoteVariable(l.value(i)); !portable {
 			w.addf("the value of %q is quoted for shells, and Node or Python may read another one: use JSON for those", key)
+		}
+		if expansion.MatchString(l.value(i)) {
+			w.addf("the value of %q has a $, which Next.js, Vite and other users of dotenv-expand expand despite the quotes: "+
+				"use JSON for those", key)
 		}
 	}
 }
