@@ -35,7 +35,7 @@ func describedRoutes(t *testing.T) (all []describedRoute) {
 }
 
 // TestRouteReference compares the list of routes in docs/reference/api.md with docs/openapi.yaml. The consistency of the routes is
-// tested by TestCutOffMember_RoutesFailOrAreMarked in test/scenarios.
+// tested by TestCutOffMember_RoutesFailOrAreMarked in test/members.
 func TestRouteReference(t *testing.T) {
 	const page = "../../docs/reference/api.md"
 	rows := map[string]string{} // by tag

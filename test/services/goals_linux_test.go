@@ -6,9 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -19,77 +16,75 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // These tests print measurements. They fail only for wrong results, not for slow ones.
 
 // change returns the time from an action until a long poll returns a list without a text.
-func (n node) change(service, gone string, action func()) time.Duration {
-	r := n.want("GET services/"+service, "", 200, gone)
+func change(n cluster.User, service, gone string, action func()) time.Duration {
+	r := n.Want("GET services/"+service, "", 200, gone)
 	began := time.Now()
 	action()
 	for strings.Contains(r.Body, gone) {
-		r = n.want("GET services/"+service+"?since="+r.Header.Get("Kvorum-Revision"), "", 200, "")
+		r = n.Want("GET services/"+service+"?since="+r.Header.Get("Kvorum-Revision"), "", 200, "")
 	}
 	return time.Since(began)
 }
 
 func TestGoals_FailureDetection(t *testing.T) {
 	need(t)
-	_, n := startMember(t)
-	_, addr := n.register("n1")
-	n.lists("web", "n1:passing")
+	n := cluster.Start(t, cluster.Options{}).User()
+	_, addr := register(n, "n1")
+	lists(n, "web", "n1:passing")
 	backend := backendAt(t, addr)
 	t.Logf("hung service is out after %v (goal: 5s)",
-		n.change("web", addr, func() { must(t, backend.Signal(syscall.SIGSTOP)) }))
+		change(n, "web", addr, func() { must(t, backend.Signal(syscall.SIGSTOP)) }))
 	must(t, backend.Signal(syscall.SIGCONT))
-	n.lists("web", "n1:passing")
-	t.Logf("crashed child is out after %v (goal: 100ms)", n.change("web", addr, func() { must(t, backend.Kill()) }))
+	lists(n, "web", "n1:passing")
+	t.Logf("crashed child is out after %v (goal: 100ms)", change(n, "web", addr, func() { must(t, backend.Kill()) }))
 }
 
 func TestGoals_MinuteWithoutMembers(t *testing.T) {
 	need(t)
-	servers := process.StartCluster(t, 3, process.Options{})
-	cluster := node{t: t, addr: servers[0].ClientAddr + "," + servers[1].ClientAddr + "," + servers[2].ClientAddr}
-	proxy := cluster.startProxy()
-	cluster.register("direct")
-	proxy.register("proxied")
-	proxy.lists("web", "direct:passing proxied:passing")
-	before := proxy.revision()
-	for _, s := range servers {
+	c := cluster.Start(t, cluster.Options{Members: 3, Proxy: true, DNS: true})
+	proxy := c.User()
+	register(c.Admin(), "direct")
+	register(proxy, "proxied")
+	lists(proxy, "web", "direct:passing proxied:passing")
+	before := proxy.Revision()
+	for _, s := range c.Members {
 		s.Kill()
 	}
 	for range 60 {
 		time.Sleep(time.Second)
-		if r := proxy.query("web.service", dns.TypeSRV); len(r.Answer) != 2 {
+		if r := query(proxy, "web.service", dns.TypeSRV); len(r.Answer) != 2 {
 			t.Fatalf("during the outage: %v", r)
 		}
 	}
-	process.RunAll(t, servers)
+	c.StartAll()
 	time.Sleep(15 * time.Second) // longer than the TTL
-	if after := proxy.revision(); after != before {
+	if after := proxy.Revision(); after != before {
 		t.Errorf("instances were dropped between the revisions %s and %s", before, after)
 	}
 }
 
 func TestGoals_Propagation(t *testing.T) {
 	need(t)
-	servers := process.StartCluster(t, 3, process.Options{})
-	member := node{t: t, addr: servers[0].ClientAddr}
-	proxy := member.startProxy()
+	member := cluster.Start(t, cluster.Options{Members: 3, DNS: true}).User()
+	proxy := member.ViaProxy("")
 	put := func(i int) {
-		member.want("PUT services/web/n1", fmt.Sprintf("addr=10.0.%d.%d:80&ttl=600", i/250, i%250+1), 200, "")
+		member.Want("PUT services/web/n1", fmt.Sprintf("addr=10.0.%d.%d:80&ttl=600", i/250, i%250+1), 200, "")
 	}
 	put(0)
-	proxy.resolves("web", "NOERROR 10.0.0.1")
+	resolves(proxy, "web", "NOERROR 10.0.0.1")
 	var polls, queries []time.Duration
 	for i := range 500 {
 		old, began := fmt.Sprintf("10.0.%d.%d", i/250, i%250+1), time.Now()
-		polls = append(polls, proxy.change("web", old+":80", func() { put(i + 1) }))
-		for proxy.query("web.service", dns.TypeA).Answer[0].(*dns.A).A.String() == old {
+		polls = append(polls, change(proxy, "web", old+":80", func() { put(i + 1) }))
+		for query(proxy, "web.service", dns.TypeA).Answer[0].(*dns.A).A.String() == old {
 		}
 		queries = append(queries, time.Since(began))
 	}
@@ -105,7 +100,8 @@ var instances = flag.Int("instances", 50_000, "for how many instances TestGoals_
 func TestGoals_Heartbeats(t *testing.T) {
 	need(t)
 	count := *instances
-	server, n := startMember(t)
+	c := cluster.Start(t, cluster.Options{})
+	server, n := c.Members[0], c.User()
 	round := func(length time.Duration) {
 		var next atomic.Int64
 		var senders sync.WaitGroup
@@ -114,7 +110,7 @@ func TestGoals_Heartbeats(t *testing.T) {
 			senders.Go(func() {
 				for i := int(next.Add(1)); i <= count && !t.Failed(); i = int(next.Add(1)) {
 					time.Sleep(time.Until(began.Add(length * time.Duration(i) / time.Duration(count))))
-					r := n.send(fmt.Sprintf("PUT services/s%d/n%d", i%500, i),
+					r := n.Send(fmt.Sprintf("PUT services/s%d/n%d", i%500, i),
 						fmt.Sprintf("addr=10.%d.%d.%d:80&ttl=300", i>>16, i>>8&255, i&255))
 					if r.Status != 200 {
 						t.Errorf("heartbeat: %v", r)
@@ -127,7 +123,7 @@ func TestGoals_Heartbeats(t *testing.T) {
 	began := time.Now()
 	round(0)
 	t.Logf("registering %d instances took %v", count, time.Since(began))
-	revision := n.revision()
+	revision := n.Revision()
 	before, err := cputime.Of(server.PID())
 	must(t, err)
 	began = time.Now()
@@ -135,11 +131,9 @@ func TestGoals_Heartbeats(t *testing.T) {
 	round(10 * time.Second)
 	after, err := cputime.Of(server.PID())
 	must(t, err)
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", server.PID()))
-	must(t, err)
-	t.Logf("two heartbeats of each in %v: %.2f cores at one per 10 s (goal: 0.5), peak memory %s (goal: 500 MB)",
-		time.Since(began), (after-before).Seconds()/20, regexp.MustCompile(`VmHWM:\s*(.*)`).FindSubmatch(status)[1])
-	if now := n.revision(); now != revision {
+	t.Logf("two heartbeats of each in %v: %.2f cores at one per 10 s (goal: 0.5), peak memory %d MiB (goal: 500 MB)",
+		time.Since(began), (after-before).Seconds()/20, server.PeakMiB())
+	if now := n.Revision(); now != revision {
 		t.Errorf("heartbeats have moved the revision from %s to %s", revision, now)
 	}
 }
@@ -178,33 +172,27 @@ func queriesPerSecond(t *testing.T, addr, name string) float64 {
 }
 
 func TestGoals_DNSThroughput(t *testing.T) {
-	need(t, "consul", "coredns", "etcd")
-	_, n := startMember(t)
-	etcd := node{t: t, addr: process.Start(t, process.Options{Binary: lookPath(t, "etcd")}).ClientAddr}
+	need(t, "consul", "coredns")
+	n := cluster.Start(t, cluster.Options{DNS: true}).User()
+	etcd := cluster.Start(t, cluster.Options{Etcd: true}).User()
 	consulPort := dnsPort(t)
-	consul := node{t: t, addr: "127.0.0.2:" + dnsPort(t)}
+	consul := cluster.At(t, "127.0.0.2:"+dnsPort(t))
 	daemon(t, "consul", "agent", "-dev", "-log-level=err", "-bind=127.0.0.2", "-client=127.0.0.2",
 		"-dns-port="+consulPort,
-		"-http-port="+strings.TrimPrefix(consul.addr, "127.0.0.2:"), "-grpc-port=-1", "-server-port="+dnsPort(t),
+		"-http-port="+strings.TrimPrefix(consul.Addr(), "127.0.0.2:"), "-grpc-port=-1", "-server-port="+dnsPort(t),
 		"-serf-lan-port="+dnsPort(t), "-serf-wan-port=-1", "-hcl=disable_update_check=true")
-	consul.awaits("GET /v1/status/leader", "127.0.0.2")
+	consul.Await("GET /v1/status/leader", "127.0.0.2")
 	for i := 1; i <= 3; i++ {
-		n.want(fmt.Sprintf("PUT services/web/n%d", i), fmt.Sprintf("addr=10.0.0.%d:80&ttl=600", i), 200, "")
-		etcd.run(fmt.Sprintf(`put /kvorum/services/web/n%d {"host":"10.0.0.%[1]d","port":80}`, i))
-		consul.want("PUT /v1/agent/service/register",
+		n.Want(fmt.Sprintf("PUT services/web/n%d", i), fmt.Sprintf("addr=10.0.0.%d:80&ttl=600", i), 200, "")
+		etcd.Run(fmt.Sprintf(`put /kvorum/services/web/n%d {"host":"10.0.0.%[1]d","port":80}`, i))
+		consul.Want("PUT /v1/agent/service/register",
 			fmt.Sprintf(`{"ID":"n%d","Name":"web","Address":"10.0.0.%[1]d","Port":80}`, i), 200, "")
 	}
-	own := queriesPerSecond(t, n.dns, "web.service.kvorum.internal.")
+	own := queriesPerSecond(t, n.DNS(), "web.service.kvorum.internal.")
 	for name, other := range map[string]float64{
 		"Consul":          queriesPerSecond(t, "127.0.0.2:"+consulPort, "web.service.consul."),
 		"CoreDNS on etcd": queriesPerSecond(t, startCoreDNS(t, etcd), "web.services."),
 	} {
 		t.Logf("queries per second: kvorum %.0f, %s %.0f: %.1f times (goal: 5)", own, name, other, own/other)
 	}
-}
-
-func lookPath(t *testing.T, name string) string {
-	path, err := exec.LookPath(name)
-	must(t, err)
-	return path
 }

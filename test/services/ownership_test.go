@@ -1,4 +1,4 @@
-//go:build process
+//go:build process && unix
 
 package services
 
@@ -9,51 +9,52 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
 // The TTL is so long that only the watches of the processes can make this test pass.
 func TestRegister_SecondProcessWithTheSameIDWaits(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	_, n := startMember(t)
-	register := func(addr string) *program {
-		return n.start("register", "web", addr, "--id=clone", "--no-check", "--ttl=1h")
+	n := cluster.Start(t, cluster.Options{DNS: true}).User()
+	register := func(addr string) *cluster.Command {
+		return n.Start("register", "web", addr, "--id=clone", "--no-check", "--ttl=1h")
 	}
 	const waits = "another process uses the same ID (10.0.0.1:80"
 	first := register("10.0.0.1:80")
-	first.prints("passing at")
+	first.Prints("passing at")
 	second := register("10.0.0.2:80")
-	second.prints(waits)
-	first.prints("replaced the registration of another process with this ID (10.0.0.2:80")
-	n.resolves("web", "NOERROR 10.0.0.1")
+	second.Prints(waits)
+	first.Prints("replaced the registration of another process with this ID (10.0.0.2:80")
+	resolves(n, "web", "NOERROR 10.0.0.1")
 
-	first.signal(syscall.SIGTERM)
-	first.exit()
-	n.resolves("web", "NOERROR 10.0.0.2")
+	first.Signal(syscall.SIGTERM)
+	first.ExitCode()
+	resolves(n, "web", "NOERROR 10.0.0.2")
 
-	second.signal(syscall.SIGKILL)
-	second.exit()
+	second.Signal(syscall.SIGKILL)
+	second.ExitCode()
 	register("10.0.0.3:80")
-	n.resolves("web", "NOERROR 10.0.0.3")
+	resolves(n, "web", "NOERROR 10.0.0.3")
 }
 
 func TestGrants_InHintsWork(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	_, n := startMember(t)
+	n := cluster.Start(t, cluster.Options{}).User()
 	for _, name := range []string{"a", "b", "c"} {
-		n.want("PUT services/"+name+"/n1", "addr=10.0.0.1:80&ttl=600", 200, "")
+		n.Want("PUT services/"+name+"/n1", "addr=10.0.0.1:80&ttl=600", 200, "")
 	}
 	for _, args := range []string{
 		"user add root:pw", "user add ann:pw", "role add team", "user grant-role ann team", "auth enable",
 	} {
-		n.run(args)
+		n.Run(args)
 	}
 	dir := t.TempDir()
-	n.run("role grant-permission team read /c/ --prefix --user=root:pw")
-	n.run("put /c/key value --user=root:pw")
-	asAnn := func(command string) *program {
-		return n.start(append([]string{strings.Fields(command)[0], "--user=ann:pw", "--command-timeout=1m"},
+	n.Run("role grant-permission team read /c/ --prefix --user=root:pw")
+	n.Run("put /c/key value --user=root:pw")
+	asAnn := func(command string) *cluster.Command {
+		return n.Start("", append([]string{strings.Fields(command)[0], "--user=ann:pw"},
 			strings.Fields(command)[1:]...)...)
 	}
 	grant := regexp.MustCompile(`grant-permission (?:ROLE|team) ([^"\n]*)`)
@@ -62,36 +63,36 @@ func TestGrants_InHintsWork(t *testing.T) {
 		"sync /c/ --once --template=" + writeFile(t, dir, "t", `{{service "c"}}`) + ":" + dir + "/out",
 	} {
 		denied := asAnn(strings.Replace(command, "sleep 1", "sleep 600", 1))
-		denied.exit()
-		hints := grant.FindAllStringSubmatch(denied.text(), -1)
+		denied.ExitCode()
+		hints := grant.FindAllStringSubmatch(denied.Output(), -1)
 		for _, hint := range hints {
-			n.run("role grant-permission team " + hint[1] + " --user=root:pw")
+			n.Run("role grant-permission team " + hint[1] + " --user=root:pw")
 		}
-		if p := asAnn(command); len(hints) == 0 || p.exit() != 0 || strings.Contains(p.text(), "denied") {
+		if p := asAnn(command); len(hints) == 0 || p.ExitCode() != 0 || strings.Contains(p.Output(), "denied") {
 			t.Errorf("%s fails after the grants %q", command, hints)
 		}
 	}
 
 	const subjects = " --service web --queue mail --lock cron --user=root:pw"
 	requests := map[string]string{"PUT services/web/n1": "", "POST queues/mail": "job", "POST locks/cron": "owner=ann"}
-	n.run("role grant-permission team readwrite" + subjects)
+	n.Run("role grant-permission team readwrite" + subjects)
 	for request, body := range requests {
-		if r := n.as("ann").send(request, body); r.Status/100 != 2 {
+		if r := n.As("ann").Send(request, body); r.Status/100 != 2 {
 			t.Errorf("%s: %v", request, r)
 		}
 	}
-	n.as("ann").want("GET locks/cron", "", 200, `"owner":"ann"`)
-	n.as("ann").want("PUT services/web-2/n1", "", 403, "")
-	n.run("role revoke-permission team" + subjects)
+	n.As("ann").Want("GET locks/cron", "", 200, `"owner":"ann"`)
+	n.As("ann").Want("PUT services/web-2/n1", "", 403, "")
+	n.Run("role revoke-permission team" + subjects)
 	for request, body := range requests {
-		n.as("ann").want(request, body, 403, "")
+		n.As("ann").Want(request, body, 403, "")
 	}
 	for args, want := range map[string]string{
 		"revoke-permission team --lock cron": "not granted", "grant-permission team read /a --queue q": "combined",
 		"grant-permission team read --service Web": "not valid",
 	} {
-		p := n.start(strings.Fields("role " + args + " --user=root:pw --command-timeout=1m")...)
-		if p.exit() == 0 || !strings.Contains(p.text(), want) {
+		p := n.Start("role " + args + " --user=root:pw")
+		if p.ExitCode() == 0 || !strings.Contains(p.Output(), want) {
 			t.Errorf("role %s: want an error with %q", args, want)
 		}
 	}

@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestPrograms_TraefikReadsAppliedKeysLikeTheFile(t *testing.T) {
 	need(t, "traefik")
-	_, n := startMember(t)
+	n := cluster.Start(t, cluster.Options{}).User()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.URL.Path, " ", r.Header.Get("X-Tier"))
 	}))
@@ -45,7 +46,7 @@ http:
       loadBalancer:
         servers:
           - url: `+backend.URL+"\n")
-	n.run("apply " + file + " traefik/")
+	n.Run("apply " + file + " traefik/")
 
 	// Traefik generates a self-signed certificate.
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
@@ -60,7 +61,7 @@ http:
 		return fmt.Sprint(r.StatusCode, " ", string(body))
 	}
 	const notFound = "404 404 page not found\n"
-	for _, provider := range []string{"file.filename=" + file, "etcd.endpoints=" + n.addr} {
+	for _, provider := range []string{"file.filename=" + file, "etcd.endpoints=" + n.Addr()} {
 		addr := port.Free(t)
 		daemon(t, "traefik", "--entrypoints.web.address="+addr, "--global.checknewversion=false",
 			"--providers."+provider)

@@ -1,30 +1,33 @@
 package cluster
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"net"
 	"net/netip"
-
-	"github.com/kvorum/kvorum/test/authority"
 )
 
-// certificates are the CA of a secure cluster. All accounts can read its files.
-type certificates struct {
-	c      *Cluster
-	ca     *authority.Authority
-	roots  *x509.CertPool
-	caFile string
-}
-
-func newCertificates(c *Cluster) *certificates {
-	ca, roots := authority.New(c.t, "ca"), x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca.PEM)
-	return &certificates{c: c, ca: ca, roots: roots, caFile: WriteFile(c.t, c.TempDir(), "ca.pem", string(ca.PEM))}
-}
-
-// issue returns the files of a server's certificate.
-func (s *certificates) issue(addr string) (cert, key string) {
+// issue returns the files of a server's certificate, which all accounts can read.
+func (c *Cluster) issue(addr string) (cert, key string) {
 	ip := netip.MustParseAddrPort(addr).Addr().AsSlice()
-	pair, dir := s.ca.Issue("server", func(c *x509.Certificate) { c.IPAddresses = []net.IP{ip} }), s.c.TempDir()
-	return WriteFile(s.c.t, dir, "cert.pem", string(pair.Cert)), WriteFile(s.c.t, dir, "key.pem", string(pair.Key))
+	pair, dir := c.CA.Issue("server", func(leaf *x509.Certificate) { leaf.IPAddresses = []net.IP{ip} }), c.TempDir()
+	return WriteFile(c.t, dir, "cert.pem", string(pair.Cert)), WriteFile(c.t, dir, "key.pem", string(pair.Key))
+}
+
+// TLS returns the configuration of a client, or nil without Options.Secure.
+func (c *Cluster) TLS() *tls.Config {
+	if c.CA == nil {
+		return nil
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(c.CA.PEM)
+	return &tls.Config{RootCAs: roots}
+}
+
+// url returns the URL under which clients reach an address.
+func (c *Cluster) url(addr string) string {
+	if c.CA != nil {
+		return "https://" + addr
+	}
+	return "http://" + addr
 }

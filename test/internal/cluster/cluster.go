@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"io"
 	"maps"
@@ -17,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/memnet"
 	"github.com/kvorum/kvorum/test/wait"
@@ -55,13 +55,16 @@ type Cluster struct {
 	Proxy   *Proxy    // nil without Options.Proxy
 	HTTP    *http.Client
 
+	// Only with Options.Secure: the CA of all servers, and a file with its certificate.
+	CA     *authority.Authority
+	CAFile string
+
 	// Only on virtual time: the host of all clients and commands, and their sockets.
 	Clients *memnet.Host
 	Sockets *memnet.Process
 
 	t       testing.TB
 	backend backend
-	tls     *certificates // nil without Options.Secure
 
 	admin string           // root, once authentication is enabled
 	store *clientv3.Client // see Store
@@ -92,8 +95,9 @@ type place struct {
 func (c *Cluster) bootstrap() {
 	c.t.Helper()
 	if c.Options.Secure {
-		c.tls = newCertificates(c)
-		c.HTTP.Transport.(*http.Transport).TLSClientConfig = c.tlsConfig()
+		c.CA = authority.New(c.t, "ca")
+		c.CAFile = WriteFile(c.t, c.TempDir(), "ca.pem", string(c.CA.PEM))
+		c.HTTP.Transport.(*http.Transport).TLSClientConfig = c.TLS()
 	}
 	for i := range c.size() {
 		m := c.Add(fmt.Sprint("m", i+1), c.Options.Flags...)
@@ -108,7 +112,7 @@ func (c *Cluster) bootstrap() {
 		c.AwaitFormat()
 	}
 	if c.Options.Secure {
-		c.EnableUsers(map[string][]string{application: c.Options.Grants})
+		c.EnableUsers(map[string][]string{Application: c.Options.Grants})
 	}
 	if c.Options.Proxy {
 		c.Proxy = c.StartProxy("")
@@ -145,6 +149,14 @@ func (c *Cluster) Leader() *Member {
 	return harness.AwaitLeader(c.t, c.Members, (*Member).leads)
 }
 
+// RestartLeader stops the leader in order, and starts it again. If it has run the last release, it still does.
+func (c *Cluster) RestartLeader() {
+	c.t.Helper()
+	leader := c.Leader()
+	leader.Stop()
+	leader.Start()
+}
+
 // Others returns all members but one.
 func (c *Cluster) Others(m *Member) []*Member { return harness.Others(c.Members, m) }
 
@@ -170,8 +182,8 @@ func (c *Cluster) Total(prefix string) (sum float64) {
 	return sum
 }
 
-// application is the name of the limited user of a secure cluster.
-const application = "app"
+// Application is the name of the limited user of a secure cluster.
+const Application = "app"
 
 // User returns the application, as the options describe it.
 func (c *Cluster) User() User {
@@ -180,7 +192,7 @@ func (c *Cluster) User() User {
 		u = c.Proxy.User()
 	}
 	if c.Options.Secure {
-		u.Name = application
+		u.Name = Application
 	}
 	if c.Options.Unprivileged {
 		u.Account = Nobody
@@ -233,20 +245,4 @@ func (c *Cluster) Network() context.Context {
 		return context.Background()
 	}
 	return resolve.WithNetwork(context.Background(), c.Dial)
-}
-
-// tlsConfig returns the configuration of a client, or nil without TLS.
-func (c *Cluster) tlsConfig() *tls.Config {
-	if c.tls == nil {
-		return nil
-	}
-	return &tls.Config{RootCAs: c.tls.roots}
-}
-
-// url returns the URL under which clients reach an address.
-func (c *Cluster) url(addr string) string {
-	if c.tls != nil {
-		return "https://" + addr
-	}
-	return "http://" + addr
 }

@@ -13,7 +13,7 @@
 //	})
 //
 // Use processes for signals, child processes, DNS, other accounts, other programs, and the commands that run servers or open
-// their files. The test's file must begin with //go:build process:
+// their files. (A command with a child would stop virtual time.) The test's file must have the build tag process:
 //
 //	u := cluster.Start(t, cluster.Options{}).User()
 //	worker := u.Start("work mail -- sh -c", "cat; echo")

@@ -68,7 +68,8 @@ func (u User) Later(request string) <-chan Response {
 	return result
 }
 
-// Want sends a request, and requires a status and a body that contains a text. docs/openapi.yaml must describe the response.
+// Want sends a request, and requires a status and a body that contains a text. Unless the path begins with a slash,
+// docs/openapi.yaml must describe the response.
 func (u User) Want(request, body string, status int, text string) Response {
 	u.t.Helper()
 	return u.Match(request, body, status, regexp.QuoteMeta(text))

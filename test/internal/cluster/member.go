@@ -34,8 +34,8 @@ func (c *Cluster) Add(name string, flags ...string) *Member {
 	m := &Member{Server: c.newServer(name, p), PeerURL: "http://" + p.advertisedPeer, DataDir: filepath.Join(c.TempDir(), "data")}
 	m.identity = harness.Member{Name: name, DataDir: m.DataDir, ClientURL: m.URL, PeerURL: "http://" + p.peer, AdvertisedPeerURL: m.PeerURL}
 	m.launch = func() run { return c.backend.launchMember(m) }
-	if c.tls != nil {
-		cert, key := c.tls.issue(m.Addr)
+	if c.CA != nil {
+		cert, key := c.issue(m.Addr)
 		m.Flags = append(m.Flags, "--cert-file="+cert, "--key-file="+key)
 	}
 	if c.Options.Distant && m.Host != nil {

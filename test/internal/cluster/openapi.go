@@ -64,6 +64,9 @@ func checkDescribed(t testing.TB, request string, r Response) {
 	}
 	_, pattern := routes().Handler(httptest.NewRequest(method, path.Join("/", target), nil))
 	responses := below(description(), "paths", pattern, strings.ToLower(method), "responses")
+	if responses == nil && (r.Status == http.StatusNotFound || r.Status == http.StatusMethodNotAllowed) {
+		return // there is no such route
+	}
 	described := below(responses, strconv.Itoa(r.Status))
 	if described == nil && (r.Status == 400 || r.Status == 401 || r.Status == 403) {
 		described = below(responses, "default")

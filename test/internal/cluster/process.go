@@ -5,6 +5,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -164,8 +165,8 @@ func (b *processes) launchProxy(proxy *Proxy) run {
 	args := []string{
 		"kvorum", "proxy", "--endpoints=" + strings.Join(b.c.URLs(), ","), "--listen-addr=" + proxy.Addr, "--namespace=" + proxy.namespace,
 	}
-	if b.c.tls != nil {
-		args = append(args, "--cacert="+b.c.tls.caFile, "--cert-file="+proxy.cert, "--key-file="+proxy.key)
+	if b.c.CA != nil {
+		args = append(args, "--cacert="+b.c.CAFile, "--cert-file="+proxy.cert, "--key-file="+proxy.key)
 	}
 	p := b.launchServer(program.Current(b.c.t), append(args, proxy.Flags...))
 	p.serves = func(context.Context) error {
@@ -175,6 +176,17 @@ func (b *processes) launchProxy(proxy *Proxy) run {
 		return nil
 	}
 	return p
+}
+
+// PeakMiB returns the most resident memory that the server's process has had. It requires Linux.
+func (s *Server) PeakMiB() int {
+	s.c.t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.PID()))
+	Must(s.c.t, err)
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	var peakKiB int
+	Must(s.c.t, ErrorOf(fmt.Sscan(rest, &peakKiB)))
+	return peakKiB >> 10
 }
 
 func (p *process) probe(ctx context.Context) error { return p.serves(ctx) }
@@ -198,8 +210,8 @@ func (u User) Command(line string, args ...string) *exec.Cmd {
 	if u.Name != "" {
 		cmd.Env = append(cmd.Env, "KVORUM_USER="+u.Name+":"+Password)
 	}
-	if u.c.tls != nil {
-		cmd.Env = append(cmd.Env, "KVORUM_CACERT="+u.c.tls.caFile)
+	if u.c.CA != nil {
+		cmd.Env = append(cmd.Env, "KVORUM_CACERT="+u.c.CAFile)
 	}
 	if u.Input != "" {
 		cmd.Stdin = strings.NewReader(u.Input)

@@ -14,8 +14,8 @@ func (c *Cluster) StartProxy(namespace string, flags ...string) *Proxy {
 	p := &Proxy{Server: c.newServer("proxy", c.backend.place()), namespace: namespace}
 	p.Flags = append(p.Flags, flags...)
 	p.launch = func() run { return c.backend.launchProxy(p) }
-	if c.tls != nil {
-		p.cert, p.key = c.tls.issue(p.Addr)
+	if c.CA != nil {
+		p.cert, p.key = c.issue(p.Addr)
 	}
 	p.Start()
 	return p

@@ -91,7 +91,7 @@ func (u User) DNS() string { return u.server.dnsAddr() }
 
 // Config returns the configuration of Client.
 func (u User) Config() client.Config {
-	config := client.Config{Endpoints: u.Endpoints, TLS: u.c.tlsConfig(), Context: u.c.Network()}
+	config := client.Config{Endpoints: u.Endpoints, TLS: u.c.TLS(), Context: u.c.Network()}
 	if u.Name != "" {
 		config.Username, config.Password = u.Name, Password
 	}
@@ -119,8 +119,8 @@ func (u User) Etcd() *clientv3.Client {
 func (u User) Conn() *grpc.ClientConn {
 	u.t.Helper()
 	security := insecure.NewCredentials()
-	if u.c.tls != nil {
-		security = credentials.NewTLS(u.c.tlsConfig())
+	if u.c.CA != nil {
+		security = credentials.NewTLS(u.c.TLS())
 	}
 	conn, err := grpc.NewClient("passthrough:///"+u.Addr(), u.dialer(), grpc.WithTransportCredentials(security), harness.Redial,
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(64<<20)))

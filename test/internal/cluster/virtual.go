@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"syscall"
@@ -40,6 +41,13 @@ func Virtual(t *testing.T, o Options, test func(t *testing.T, c *Cluster)) {
 		b.c.bootstrap()
 		test(t, b.c)
 	})
+}
+
+// The first call of signal.Notify creates channels of the runtime. They must not belong to the bubble of some command.
+func init() {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, os.Interrupt)
+	signal.Stop(c)
 }
 
 func (o Options) needsProcesses() bool { return o.LastRelease > 0 || o.Etcd || o.DNS || o.Unprivileged }
@@ -112,8 +120,8 @@ func (b *virtualTime) launchProxy(p *Proxy) run {
 	o := proxy.Options{
 		Endpoints: b.c.URLs(), Listen: p.Addr, Namespace: p.namespace, Logger: logger, Listening: func(net.Addr) { close(listening) },
 	}
-	if b.c.tls != nil {
-		o.Upstream.TrustedCAFile, o.Clients.CertFile, o.Clients.KeyFile = b.c.tls.caFile, p.cert, p.key
+	if b.c.CA != nil {
+		o.Upstream.TrustedCAFile, o.Clients.CertFile, o.Clients.KeyFile = b.c.CAFile, p.cert, p.key
 	}
 	ctx, stop := context.WithCancelCause(socket.WithListen(resolve.WithNetwork(context.Background(), r.sockets.Dial), r.sockets.Listen))
 	go func() {
@@ -162,8 +170,8 @@ func (b *virtualTime) launchCommand(u User, args []string, stdout, stderr io.Wri
 	if u.Name != "" {
 		flags = append(flags, "--user="+u.Name+":"+Password)
 	}
-	if b.c.tls != nil {
-		flags = append(flags, "--cacert="+b.c.tls.caFile)
+	if b.c.CA != nil {
+		flags = append(flags, "--cacert="+b.c.CAFile)
 	}
 	root := ctl.New(args[0])
 	root.SetArgs(slices.Concat(flags, args[1:]))

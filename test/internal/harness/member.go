@@ -1,9 +1,7 @@
-// Package harness starts the clusters of tests, as processes or on virtual time, and has their clients.
+// Package harness has what all clusters of tests share: a member's flags, the bootstrap, and the search for the leader.
 //
-// StartCluster bootstraps a cluster on either backend: package launch runs a server as a process, and package virtual runs
-// it on virtual time. Most process tests call it through package process, which chooses the program and the addresses.
-//
-// This package neither builds nor links a server, so any test may import it.
+// Tests of features use package cluster, which builds on it. The suites that start servers in a way of their own use it directly.
+// It neither builds nor links a server, so any test may import it.
 package harness
 
 import (

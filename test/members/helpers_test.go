@@ -1,0 +1,12 @@
+package members
+
+import (
+	"github.com/kvorum/kvorum/test/internal/cluster"
+)
+
+var (
+	must   = cluster.Must
+	within = cluster.Within
+)
+
+func errorOf[T any](_ T, err error) error { return err }

@@ -1,0 +1,2 @@
+// Package queues tests queues and their workers.
+package queues

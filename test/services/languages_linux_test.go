@@ -1,0 +1,359 @@
+//go:build process
+
+package services
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/cluster"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+// TestExamples_KeepTheGuarantees runs the examples in Python, Node and Java together. Each phase continues with the state that
+// the previous one has left. It is not parallel, because the examples must renew their leases in real time.
+func TestExamples_KeepTheGuarantees(t *testing.T) {
+	testenv.Full(t)
+	began := time.Now()
+	phase := func(name string) { t.Logf("%3.0f s: %s", time.Since(began).Seconds(), name) }
+	s := newGreeters(t)
+	defer s.checkExclusion()
+	s.release("Hello", "").Ends(0, "")
+	s.start(s.Proxy.URL)
+	s.awaitHealthy("Hello")
+
+	phase("requests while leaders fail")
+	s.requestWhileLeadersFail()
+
+	phase("bad releases")
+	s.rejectBadReleases()
+
+	phase("a crash during a rollout")
+	s.crashWithCandidate()
+
+	phase("special characters")
+	s.deliverSpecialCharacters()
+
+	phase("long jobs while leaders fail")
+	names := s.startLongJobs("Renewed")
+	s.failLeaders(func() { s.awaitSteps(names, 20) })
+	s.requireRenewals(names)
+
+	phase("a dead proxy")
+	s.takeOverFromDeadProxy(names)
+
+	phase("revoked locks and claims")
+	s.revoke(s.startLongJobs("Revoked"))
+
+	phase("a lost store")
+	s.loseStoreDuringRollout()
+
+	phase("a start without a proxy")
+	s.startFromCaches()
+
+	phase("lost responses")
+	for _, g := range s.all {
+		s.request(g, "Ann")
+	}
+	s.requireOnce([]string{"Ann"}, "Back")
+
+	phase("an orderly stop")
+	s.stopInOrder(s.startLongJobs("Stopped"))
+}
+
+// checkExclusion checks G4 for all the work that the examples have done.
+func (s *greeters) checkExclusion() {
+	for name, tokens := range s.journal.tokens() {
+		if !slices.IsSorted(tokens) {
+			s.t.Errorf("G4: a holder of %.20s has worked after its successor: tokens %v", name, slices.Compact(tokens))
+		}
+	}
+}
+
+func (s *greeters) awaitGreeting(want string) {
+	s.t.Helper()
+	for _, g := range s.all {
+		wait.For(s.t, fmt.Sprintf("%s to use the greeting %.20q", g.language, want), func() bool { return g.get("/") == want })
+	}
+}
+
+func (s *greeters) awaitReports(status string) {
+	s.t.Helper()
+	s.root.AwaitMatch("GET machines?prefix=/greeter/config/", `("status":"`+status+`".*){3}`)
+}
+
+func (s *greeters) resolvesAll(g *greeter) bool {
+	found := strings.Fields(g.get("/instances"))
+	isMissing := func(other *greeter) bool { return !slices.Contains(found, other.http.Addr()) }
+	return len(found) == len(s.all) && !slices.ContainsFunc(s.all, isMissing)
+}
+
+// awaitHealthy checks G8 and G9.
+func (s *greeters) awaitHealthy(greeting string) {
+	s.t.Helper()
+	s.awaitGreeting(greeting)
+	s.awaitReports("current")
+	s.root.AwaitMatch("GET services/greeter", `("status":"passing".*){3}`)
+	for _, g := range s.all {
+		wait.For(s.t, g.language+" to resolve all instances", func() bool { return s.resolvesAll(g) })
+	}
+}
+
+// request makes an example put a key and add a job.
+func (s *greeters) request(g *greeter, name string) {
+	if r := g.http.Send("POST /"+name, ""); r.Status != 200 {
+		s.t.Errorf("G7: %s responds with %d %s", g.language, r.Status, r.Body)
+	}
+}
+
+// requireOnce checks G2, G5 and G6, after each example has had one request for each name.
+func (s *greeters) requireOnce(names []string, greeting string) {
+	s.t.Helper()
+	requests := len(names) * len(s.all)
+	s.root.Await("GET queues/greeter", `"waiting":0,"claimed":0,"delayed":0`)
+	s.root.Match("GET queues/greeter", "", 200, fmt.Sprintf(`"dead":0,"total":%d,`, requests))
+	s.root.Start("get /greeter/visitor -w json").Ends(0, fmt.Sprintf(`"version":%d,`, requests))
+	for _, name := range names { // a job may run again, so there may be further versions
+		s.root.Match("GET history?key=/greeter/greetings/"+name, "", 200, fmt.Sprintf(`("%s, %s".*){3}`, greeting, name))
+	}
+}
+
+// failLeaders kills the leader, and then freezes the next one. It calls during while each is down.
+func (s *greeters) failLeaders(during func()) {
+	awaitReturn := func(m *cluster.Member) {
+		m.User().As("root").AwaitMatch("GET kv?key=/greeter/config/greeting", "^Hello$")
+	}
+	killed := s.Leader()
+	killed.Kill()
+	during()
+	killed.Start()
+	awaitReturn(killed)
+
+	frozen := s.Leader()
+	thaw := frozen.Freeze()
+	during()
+	thaw()
+	awaitReturn(frozen)
+}
+
+// requestWhileLeadersFail sends each name to all examples at once, so that their workers compete for its lock.
+func (s *greeters) requestWhileLeadersFail() {
+	var (
+		names   []string
+		rounds  atomic.Int64
+		traffic sync.WaitGroup
+	)
+	ctx, stop := context.WithCancel(s.t.Context())
+	defer traffic.Wait()
+	defer stop()
+	traffic.Go(func() {
+		for pause.For(ctx, 600*time.Millisecond) {
+			name := fmt.Sprint("n", len(names))
+			var round sync.WaitGroup
+			for _, g := range s.all {
+				round.Go(func() { s.request(g, name) })
+			}
+			round.Wait()
+			names = append(names, name)
+			rounds.Add(1)
+		}
+	})
+	awaitProgress := func() {
+		before, started := rounds.Load(), len(s.journal.tokens())
+		wait.For(s.t, "requests and jobs to continue", func() bool { return rounds.Load() >= before+2 && len(s.journal.tokens()) > started })
+	}
+	awaitProgress()
+	s.failLeaders(awaitProgress)
+	stop()
+	traffic.Wait()
+	s.requireOnce(names, "Hello")
+}
+
+// startLongJobs occupies the only worker of each example with a job of 100 s, and returns the names of the jobs.
+func (s *greeters) startLongJobs(prefix string) (names []string) {
+	for i := range s.all {
+		names = append(names, fmt.Sprint(prefix, i, strings.Repeat("x", 1000)))
+		s.root.Want("POST queues/greeter", names[i], 201, "")
+	}
+	s.awaitSteps(names, 1)
+	return names
+}
+
+// awaitSteps waits until each job has made n further steps, of which each takes at least 0.1 s.
+func (s *greeters) awaitSteps(names []string, n int) {
+	s.t.Helper()
+	before := s.journal.tokens()
+	for _, name := range names {
+		wait.For(s.t, fmt.Sprintf("the job %.10s to continue", name), func() bool { return len(s.journal.tokens()[name]) >= len(before[name])+n })
+	}
+}
+
+// requireRenewals checks that jobs outlast the TTL of 10 s without an interruption.
+func (s *greeters) requireRenewals(names []string) {
+	for _, name := range names {
+		s.awaitSteps(names, 130-len(s.journal.tokens()[name]))
+		holders := s.journal.holders(name)
+		if len(holders) != 1 {
+			s.t.Fatalf("the job %.10s was interrupted: tokens %v", name, holders)
+		}
+		s.root.Match("GET locks/greeter-"+name, "", 200, fmt.Sprintf(`"token":%d\b`, holders[0]))
+	}
+	s.root.Want("GET queues/greeter", "", 200, `"waiting":0,"claimed":3,`)
+}
+
+// rejectBadReleases checks G10 with each example as the only canary.
+func (s *greeters) rejectBadReleases() {
+	for _, g := range s.all {
+		stages := "--stages machine=" + g.machine() + ":20s,100%"
+		s.release("", stages).Ends(1, "rolled back in stage 1.*without a reason") // the exception has no message
+		s.awaitHealthy("Hello")
+		s.release(strings.Repeat("o", 81), stages).Ends(1, "rolled back in stage 1.*the greeting is too long")
+		s.awaitHealthy("Hello")
+	}
+}
+
+// crashWithCandidate checks that a quick restart neither hides a crash, nor finds the candidate in the cache.
+func (s *greeters) crashWithCandidate() {
+	rollout := s.release("Candidate", "--stages 100% --observe 1h")
+	s.awaitGreeting("Candidate")
+	for _, g := range s.all {
+		g.child.Kill()
+		cache, err := os.ReadFile(filepath.Join(s.dir, g.machine()+".cache"))
+		if err != nil || !strings.Contains(string(cache), "Hello") {
+			s.t.Errorf("%s has cached %q: %v", g.language, cache, err)
+		}
+	}
+	s.start(s.Proxy.URL)
+	rollout.Ends(1, "rolled back in stage 1")
+	s.awaitHealthy("Hello")
+}
+
+// deliverSpecialCharacters promotes a good release, and then writes random values, because the Java example has its own JSON reader.
+func (s *greeters) deliverSpecialCharacters() {
+	const special = `"},\u0041 $1 <你好> 👋\`
+	s.release(special, "--stages 100% --observe 1s --wait").Ends(0, "")
+	s.awaitGreeting(special)
+
+	random, alphabet := rand.New(rand.NewPCG(1, 1)), []rune(special+"[]{:/\x00\b\f\n\r\t\u0085\u2028")
+	for range 20 {
+		text := make([]rune, 1+random.IntN(20000))
+		for i := range text {
+			text[i] = alphabet[random.IntN(len(alphabet))]
+		}
+		s.root.Want("PUT kv?key=/greeter/config/greeting", string(text), 200, "")
+		s.awaitGreeting(string(text))
+	}
+	s.release("Hello", "--wait").Ends(0, "")
+}
+
+// takeOverFromDeadProxy takes each lock and job as soon as it expires. Its holder must have stopped by its own clock.
+func (s *greeters) takeOverFromDeadProxy(names []string) {
+	s.awaitHealthy("Hello")
+	s.Proxy.Kill()
+	var successors sync.WaitGroup
+	for _, name := range names {
+		successors.Go(func() {
+			if r := s.root.Send("POST locks/greeter-"+name+"?wait=1m", ""); r.Status != 200 {
+				s.t.Errorf("the lock: %d %s", r.Status, r.Body)
+			}
+			s.journal.takeOver(name)
+		})
+	}
+	for range names {
+		job := s.root.Want("POST queues/greeter/take?wait=1m", "", 200, "")
+		s.journal.takeOver(job.Body)
+		s.root.Want("DELETE "+job.Claim("greeter"), "", 204, "")
+	}
+	successors.Wait()
+	s.awaitGreeting("Hello")
+	for _, g := range s.all {
+		if !s.resolvesAll(g) {
+			s.t.Errorf("%s has forgotten the instances: %s", g.language, g.get("/instances"))
+		}
+	}
+	s.Proxy.Start()
+	s.awaitHealthy("Hello")
+}
+
+// revoke deletes first only the locks of running jobs, and then only their claims. Either must stop the work.
+func (s *greeters) revoke(names []string) {
+	s.root.Run("del --prefix greeter-")
+	for _, name := range names {
+		wait.For(s.t, "a retry under a new lock", func() bool { return len(s.journal.holders(name)) > 1 })
+	}
+	s.root.Want("DELETE queues/greeter", "", 200, "")
+	for _, name := range names {
+		s.root.Want("POST locks/greeter-"+name+"?wait=30s", "", 200, "")
+		s.journal.takeOver(name)
+	}
+}
+
+// loseStoreDuringRollout replaces the cluster with an empty one. The examples must return from the candidate to their release.
+func (s *greeters) loseStoreDuringRollout() {
+	rollout := s.release("Candidate", "--stages 100% --observe 1h")
+	s.awaitGreeting("Candidate")
+	rollout.Kill()
+	// The proxy waits for the new users. A report that is stored without authentication has a key that its user cannot delete later.
+	thaw := s.Proxy.Freeze()
+	for _, m := range s.Members {
+		m.Erase()
+	}
+	s.StartAll()
+	s.AwaitFormat()
+	s.EnableUsers(map[string][]string{cluster.Application: s.Options.Grants})
+	thaw()
+	s.awaitReports("failed")
+	s.awaitGreeting("Hello")
+}
+
+// startFromCaches restarts the examples while nothing responds, and then connects them to the empty store through a lossy relay.
+func (s *greeters) startFromCaches() {
+	s.Proxy.Kill()
+	for _, g := range s.all {
+		g.child.Kill()
+	}
+	s.start(s.startLossyRelay())
+	s.awaitGreeting("Hello")
+	s.Proxy.Start()
+	for _, g := range s.all {
+		g.child.AwaitOutput(s.t, "keeping the configuration")
+		if strings.Contains(g.child.Log.String(), "rejected the configuration") {
+			s.t.Errorf("%s has passed the empty folder to the application", g.language)
+		}
+	}
+	s.awaitGreeting("Hello")
+	s.release("Back", "").Ends(0, "")
+	s.awaitHealthy("Back")
+}
+
+// stopInOrder checks that SIGTERM leaves no instance, report, lock or claim, and costs no job an attempt.
+func (s *greeters) stopInOrder(names []string) {
+	for _, g := range s.all {
+		g.child.Signal(syscall.SIGTERM)
+	}
+	for _, g := range s.all {
+		if code := g.child.ExitCode(s.t); code != g.exitCode {
+			s.t.Errorf("%s exits with code %d", g.language, code)
+		}
+	}
+	s.root.Match("GET machines?prefix=/greeter/config/", "", 200, `"machines":\[\]`)
+	s.root.Start("get --prefix /kvorum/services/greeter").Ends(0, "^$")
+	for _, name := range names {
+		s.root.Want("POST locks/greeter-"+name, "", 200, "")
+		if attempt := s.root.Want("POST queues/greeter/take", "", 200, "").Header.Get("Kvorum-Attempt"); attempt != "1" {
+			s.t.Errorf("an interrupted job continues with attempt %s", attempt)
+		}
+	}
+}
