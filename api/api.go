@@ -45,6 +45,7 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
+	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
@@ -321,8 +322,7 @@ func New(o Options, backend Backend) *API {
 		Machine: o.Machine, Certificate: o.CertificateExpiry,
 	})
 	a.modules = modules.New(a.host())
-	a.modules.Queues.RunAt(queueMember{a})
-	backend.Handle(callQueue, a.modules.Queues.ServeBatch)
+	a.modules.Queues.RunAt(queueMember{a, gate.NewPlans(a.calls)})
 	a.console = httpapi.New(httpapi.Options{
 		Passwords: a.logins.Passwords,
 		Services:  a.modules.Services,
@@ -377,7 +377,7 @@ func (a *API) services() v3.Options {
 		Version:          ServerVersion,
 		ClusterVersion:   ClusterVersion,
 		Logins:           a.logins,
-		Queues:           queue.Service{Module: a.modules.Queues},
+		Queues:           queue.Service{Module: a.modules.Queues, Identify: router.Identifier(&a.inside), UrgentFailed: a.calls.RenewalFailed},
 		Follower:         a.options.Follower,
 		Connections:      a.options.Connections,
 		Metrics:          a.options.Metrics,

@@ -4,71 +4,58 @@ import (
 	"context"
 	"sort"
 	"strings"
-	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/rpc"
-	"github.com/kvorum/kvorum/state"
 )
 
-// callQueue has the leader execute a queuepb.Batch. Members of 0.8.0 and earlier do not serve it.
-const callQueue = "queue"
-
-// termInterval is how often a member checks that the leader of such a call still leads. One that has handed its role over
-// finishes the call within that time.
-const termInterval = 200 * time.Millisecond
-
 // queueMember implements queue.Member.
-type queueMember struct{ api *API }
-
-func (m queueMember) Identify(ctx context.Context) (*queuepb.Caller, error) {
-	p, certificate, err := m.api.gate.Auth.Authenticate(ctx)
-	return &queuepb.Caller{User: []byte(p.User), Revision: p.Revision, Address: rpc.ClientHost(ctx), Certificate: []byte(certificate)}, err
+type queueMember struct {
+	*API
+	plans *gate.Plans
 }
 
-func (m queueMember) StoreOf(c *queuepb.Caller) coord.Store {
-	token := gate.DelegatedToken(state.Principal{User: string(c.GetUser()), Revision: c.GetRevision()})
-	return coord.NewStore(router.OnBehalf(&m.api.inside, token, c.GetAddress(), string(c.GetCertificate())))
+func (m queueMember) Plans(ctx context.Context) bool {
+	plans := func() bool { return m.backend.View().Supports(queueplan.EnqueueKind) }
+	// Another member may have raised the format, and executed an earlier attempt with the ID.
+	id, _ := rpc.Header(ctx, requestid.Header)
+	return plans() || (requestid.Chosen(id) && m.gate.Auth.CatchUp(ctx) && plans())
 }
 
-func (m queueMember) Standing() queue.Standing {
-	s := m.api.backend.Status()
-	leader, isKnown := m.api.backend.View().Member(s.Leader)
-	leads := s.Leader == s.Member
-	return queue.Standing{
-		Term: uint64(s.Term), Follows: isKnown && !leads && !leader.Witness, Leads: leads, IsCurrent: leads && s.Applied >= s.Committed,
-	}
+func (m queueMember) Enqueue(ctx context.Context, c *queuepb.EnqueueCommand, request []byte) (*queuepb.PutResponse, error) {
+	r, err := m.plans.Propose(ctx, gate.Plan{Kind: queueplan.EnqueueKind, Command: c, Outline: queueplan.EnqueueOutline(c), Request: request})
+	response, _ := r.(*queuepb.PutResponse)
+	return response, err
+}
+
+func claimPlan(c *queuepb.ClaimCommand) gate.Plan {
+	return gate.Plan{Kind: queueplan.ClaimKind, Command: c, Outline: queueplan.ClaimOutline(c), Request: c.Prefix}
+}
+
+func (m queueMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+	r, err := m.plans.Propose(ctx, claimPlan(c))
+	response, _ := r.(*queuepb.ClaimResponse)
+	return response, err
+}
+
+func (m queueMember) IsRepetition(ctx context.Context, c *queuepb.ClaimCommand) bool {
+	return m.plans.IsRepetition(ctx, claimPlan(c))
 }
 
 func (m queueMember) HasQuota(key string) bool {
-	quotas := m.api.backend.View().Quotas() // they do not overlap
+	quotas := m.backend.View().Quotas() // they do not overlap
 	after := sort.Search(len(quotas), func(i int) bool { return quotas[i].Prefix > key })
 	return after > 0 && strings.HasPrefix(key, quotas[after-1].Prefix)
 }
 
-func (m queueMember) CallLeader(ctx context.Context, term uint64, batch []byte) ([]byte, error) {
-	b := m.api.backend
-	leader := b.Status().Leader
-	stillLeads := func() bool {
-		s := b.Status()
-		return uint64(s.Term) == term && s.Leader == leader
+func (m queueMember) LeaseEpoch() queue.LeaseEpoch {
+	s := m.backend.Status()
+	if s.Leader != s.Member || m.backend.View().ReadOnly() != nil {
+		return queue.LeaseEpoch{}
 	}
-	if !stillLeads() {
-		return nil, fault.NotLeader
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer time.AfterFunc(termInterval, func() {
-		for stillLeads() && pause.For(ctx, termInterval) {
-		}
-		pause.For(ctx, termInterval)
-		cancel()
-	}).Stop()
-	return b.Call(ctx, leader, callQueue, batch)
+	return queue.LeaseEpoch{Term: uint64(s.Term), Interruptions: s.Interruptions}
 }

@@ -25,13 +25,15 @@ import (
 	_ "github.com/kvorum/kvorum/internal/format/electionpb" // the services are found in the registry
 	_ "github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/tracing"
 )
 
-// services are forwarded, except for the two streams that package merge serves.
+// services are forwarded, except for the two streams that package merge serves, and the takes of queues.
 var services = []protoreflect.FullName{
 	"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "etcdserverpb.Cluster",
 	"etcdserverpb.Auth", "etcdserverpb.Maintenance", "v3lockpb.Lock", "v3electionpb.Election", "kvorum.heartbeat.Turns",
@@ -45,6 +47,7 @@ type forwarder struct {
 	namespace  namespace.Prefix
 	watches    *merge.Watches
 	keepAlives *merge.KeepAlives
+	queues     queue.Service
 	metrics    *metrics
 	tracer     *tracing.Tracer // nil: off
 }
@@ -176,8 +179,11 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 
 // forward calls a member and appends the response to out.
 func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]byte, error) {
-	if m.path == pb.KV_Range_FullMethodName {
+	switch m.path {
+	case pb.KV_Range_FullMethodName:
 		return f.forwardRange(ctx, in, out)
+	case queuepb.Queues_Take_FullMethodName:
+		return f.take(ctx, in, out)
 	}
 	ctx = f.up.outgoing(ctx)
 	if m.rewrite {
@@ -203,6 +209,19 @@ func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]b
 	}
 	f.observeRevision(response)
 	return append(out, response...), nil
+}
+
+// take lets a worker wait at this proxy, so that idle workers occupy no calls to members.
+func (f *forwarder) take(ctx context.Context, in, out []byte) ([]byte, error) {
+	var r queuepb.TakeRequest
+	if err := proto.Unmarshal(in, &r); err != nil {
+		return nil, status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	response, err := f.queues.Take(ctx, &r)
+	if err != nil {
+		return nil, err
+	}
+	return proto.MarshalOptions{}.MarshalAppend(out, response)
 }
 
 // checkRevoke refuses to revoke a lease that has keys outside the namespace,

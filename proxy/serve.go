@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/serve/drain"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
@@ -81,6 +82,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	})
 	forwarder := &forwarder{
 		up: calls, namespace: ns, watches: watches, keepAlives: keepAlives, metrics: newMetrics(registry, up), tracer: tracer,
+		queues: queue.Service{Module: coordination.Queues, Identify: router.Identifier(inside)},
 	}
 	if err := forwarder.register(server); err != nil {
 		return err

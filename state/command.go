@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/wire"
 )
 
@@ -51,6 +52,10 @@ const (
 
 	ExpireRequests Kind = 26 // the offset before which the records of request IDs are dropped, 8 bytes, big endian
 	OwnPassword    Kind = 27 // commandpb.AuthChange, of which only the password hash is used
+
+	// This package exports no further names, so later kinds have their numbers in an internal one.
+	enqueueKind Kind = queueplan.EnqueueKind
+	claimKind   Kind = queueplan.ClaimKind
 )
 
 // Trace is the kind of a command that is never applied: it is refused in every format, and
@@ -139,12 +144,12 @@ func (c Command) HeaderBytes() int {
 	return size
 }
 
-// IsTxn reports whether an encoded command is a transaction of a client.
+// IsTxn reports whether an encoded command is a transaction of a client, or plans one.
 func IsTxn(encoded []byte) bool {
 	if hasID(encoded) {
 		encoded = encoded[requestIDBytes:]
 	}
-	return len(encoded) > 0 && Kind(encoded[0]) == Txn
+	return len(encoded) > 0 && (Kind(encoded[0]) == Txn || Kind(encoded[0]) == enqueueKind || Kind(encoded[0]) == claimKind)
 }
 
 // hasID reports whether b begins with an ID and a kind that may have one. Otherwise kindID is an unknown kind.

@@ -53,8 +53,11 @@ const (
 	// requestsFormat adds request IDs and OwnPassword.
 	requestsFormat = 10
 
+	// queueFormat adds the commands of queues, and so makes package queueplan part of the format.
+	queueFormat = 11
+
 	// Format is the newest format that this version supports.
-	Format = 10
+	Format = 11
 )
 
 // Supports reports whether a kind of command exists in the format in force.

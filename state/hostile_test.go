@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
@@ -28,8 +30,8 @@ var requests = map[state.Kind]proto.Message{
 	state.LeaseExpire: &commandpb.LeaseExpireRequest{}, state.LeaseCheckpoint: &pb.LeaseCheckpointRequest{},
 	state.FollowSource: &commandpb.FollowRequest{}, state.Timestamp: &commandpb.TimestampRequest{},
 	state.Downgrade: &pb.DowngradeRequest{}, state.Auth: &commandpb.AuthRequest{}, state.Administer: &commandpb.AdminRequest{},
-	state.OwnPassword: &commandpb.AuthChange{},
-	state.WitnessAdd:  &commandpb.MemberAddRequest{}, state.ReplicaAdd: &commandpb.MemberAddRequest{},
+	state.OwnPassword: &commandpb.AuthChange{}, queueplan.EnqueueKind: &queuepb.EnqueueCommand{}, queueplan.ClaimKind: &queuepb.ClaimCommand{},
+	state.WitnessAdd: &commandpb.MemberAddRequest{}, state.ReplicaAdd: &commandpb.MemberAddRequest{},
 }
 
 // fill sets the fields of a message to random values, most of them invalid.
@@ -82,7 +84,7 @@ func (r generator) value(f protoreflect.FieldDescriptor) protoreflect.Value {
 // invalidCommand returns a command with random fields or damaged bytes. Most are
 // invalid.
 func (r generator) invalidCommand(t testing.TB) (b []byte) {
-	kind := state.Kind(1 + r.IntN(int(state.OwnPassword)))
+	kind := state.Kind(1 + r.IntN(int(queueplan.ClaimKind)))
 	c := r.command(r.Int64N(50), r.Int64N(10))
 	switch m := requests[kind]; {
 	case r.IntN(3) == 0:

@@ -87,6 +87,16 @@ var kinds = [256]rule{
 		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: Administers, label: "Compaction",
 	},
 
+	// Queues.
+	enqueueKind: {
+		format: queueFormat, access: byRequest, apply: decoded((*batch).enqueue),
+		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "Txn",
+	},
+	claimKind: {
+		format: queueFormat, access: byRequest, apply: decoded((*batch).claim),
+		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "Txn",
+	},
+
 	// Leases.
 	LeaseGrant: {
 		format: firstFormat, access: Access.User, apply: decoded((*batch).grantLease),

@@ -1,9 +1,12 @@
 package state
 
 import (
+	"cmp"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"math"
 	"reflect"
 	"slices"
@@ -21,6 +24,7 @@ func declaredKinds(t *testing.T) map[Kind]string {
 		t.Fatal(err)
 	}
 	names := map[Kind]string{}
+	elsewhere := map[string]string{"queueplan.EnqueueKind": fmt.Sprint(enqueueKind), "queueplan.ClaimKind": fmt.Sprint(claimKind)}
 	for node := range ast.Preorder(file) {
 		spec, ok := node.(*ast.ValueSpec)
 		if !ok {
@@ -29,7 +33,8 @@ func declaredKinds(t *testing.T) map[Kind]string {
 		if typ, ok := spec.Type.(*ast.Ident); !ok || typ.Name != "Kind" {
 			continue
 		}
-		number, err := strconv.ParseUint(spec.Values[0].(*ast.BasicLit).Value, 10, 8)
+		value := types.ExprString(spec.Values[0])
+		number, err := strconv.ParseUint(cmp.Or(elsewhere[value], value), 10, 8)
 		if err != nil || names[Kind(number)] != "" {
 			t.Fatalf("%s needs a number of its own: %v", spec.Names[0], err)
 		}
@@ -64,12 +69,13 @@ func TestKinds_EachRowStatesEachDecision(t *testing.T) {
 
 // Members of earlier releases apply the same log, so these decisions must never change.
 func TestKinds_KeepTheReleasedRules(t *testing.T) {
-	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9, 26: 10, 27: 10} // all others: 1
+	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9, 26: 10, 27: 10, 28: 11, 29: 11} // all others: 1
 	var (
 		byWitness   = []Kind{Publish, MemberAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, RaiseFormat, SetHistory, ReplicaAdd}
-		notReadOnly = []Kind{Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer, OwnPassword}
+		notReadOnly = []Kind{Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer, OwnPassword,
+			enqueueKind, claimKind}
 
-		forAnyone     = []Kind{Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm}
+		forAnyone     = []Kind{Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm, enqueueKind, claimKind}
 		forUsers      = append(slices.Clone(forAnyone), LeaseGrant, OwnPassword)
 		forMaintainer = append(slices.Clone(forUsers), Compact)
 		forRoot       = append(slices.Clone(forMaintainer),
@@ -89,7 +95,7 @@ func TestKinds_KeepTheReleasedRules(t *testing.T) {
 	source.setRefusals()
 	follower := &batch{next: &View{Format: Format, follow: source}}
 
-	for kind := Put; kind <= OwnPassword; kind++ {
+	for kind := Put; kind <= claimKind; kind++ {
 		r := kinds[kind]
 		if want := max(1, formats[kind]); r.format != want {
 			t.Errorf("kind %d has the format %d, want %d", kind, r.format, want)

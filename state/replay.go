@@ -33,6 +33,8 @@ var replays = [256]func(r *replay, request []byte) (proto.Message, error){
 	Put:         replayed((*replay).put),
 	DeleteRange: replayed((*replay).deleteRange),
 	Txn:         replayed((*replay).txn),
+	enqueueKind: replayed((*replay).enqueue),
+	claimKind:   replayed((*replay).claim),
 	LeaseGrant: func(r *replay, _ []byte) (proto.Message, error) {
 		return &pb.LeaseGrantResponse{Header: header(r.after), ID: r.fact(), TTL: r.fact()}, nil
 	},

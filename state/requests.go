@@ -133,12 +133,19 @@ func (b *batch) recordFact(n int64) {
 	}
 }
 
+// recordFlag is recordFact for 1 or 0.
+func (b *batch) recordFlag(set bool) {
+	if b.recording {
+		b.facts = appendFlag(b.facts, set)
+	}
+}
+
 // recordBranches records which branch a transaction takes, and then those of its nested transactions.
 func (b *batch) recordBranches(p *plan) {
 	if p == nil || !b.recording {
 		return
 	}
-	b.facts = appendFlag(b.facts, p.succeeded)
+	b.recordFlag(p.succeeded)
 	for _, nested := range p.nested {
 		b.recordBranches(nested)
 	}

@@ -15,6 +15,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -84,6 +87,9 @@ func (s *script) line(out *strings.Builder, line string) {
 			}
 			if _, named := options(words); named["as"] != "" {
 				c.Principal = s.principal(named["as"])
+			}
+			if _, named := options(words); named["request"] != "" {
+				c.Identify(named["request"], nil, requestid.Position{})
 			}
 			commands = append(commands, c)
 		}
@@ -315,6 +321,13 @@ func (s *script) apply(out *strings.Builder, commands ...state.Command) {
 			}
 		case *pb.TxnResponse:
 			printTxn(out, "  ", r)
+		case *queuepb.PutResponse:
+			fmt.Fprintln(out, "  job", r.Id, "duplicate", r.Duplicate)
+		case *queuepb.ClaimResponse:
+			fmt.Fprintln(out, "  incomplete", r.Incomplete, "recorded", r.Recorded, "repeated", r.Repeated)
+			for _, c := range r.Claims {
+				fmt.Fprintf(out, "  claim %q of %q\n", c.Receipt, c.Body)
+			}
 		case *pb.AlarmResponse:
 			fmt.Fprintln(out, "  alarms", alarms(r.Alarms))
 		}
@@ -566,6 +579,18 @@ func parseCommand(t *testing.T, words []string) state.Command {
 			q.Expired = []state.Deadline{{Key: plain[1], At: q.Deadline}}
 		}
 		return state.Command{Kind: state.Tree, Encoded: q.Append(nil)}
+	case "enqueue": // prefix and body
+		_, onlyKnown := named["only-known"]
+		job := &queuepb.Job{Body: key(plain[1]), Delay: int("delay"), Attempts: int("attempts"), LengthMax: int("length"), Key: []byte(named["key"])}
+		return state.Command{Kind: queueplan.EnqueueKind, Request: &queuepb.EnqueueCommand{
+			Prefix: key(plain[0]), Job: job, Time: int("time"), Due: int("due"), DelayLease: int("lease"), KeyLease: int("lease"), OnlyKnown: onlyKnown,
+		}}
+	case "claim": // prefix and the names of workers
+		q := &queuepb.ClaimCommand{Prefix: key(plain[0]), Time: int("time")}
+		for _, name := range plain[1 : len(plain)-2] {
+			q.Claimants = append(q.Claimants, &queuepb.Claimant{Name: key(name), Seconds: 30, Random: int("random"), Lease: int("lease")})
+		}
+		return state.Command{Kind: queueplan.ClaimKind, Request: q}
 	case "raw":
 		n, err := strconv.ParseUint(plain[0], 0, 8)
 		if err != nil {

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/state/internal/lease"
 	"github.com/kvorum/kvorum/state/internal/member"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
@@ -105,6 +106,8 @@ type Outcome struct {
 	Index    Index         // index of the command's entry
 	Events   []Event       // in order; the command may have used several revisions
 	Leases   []LeaseChange // in the order in which they were changed
+
+	Planned *queueplan.Executed // set with the Response to a command of a queue, unless that is a repetition
 
 	// Results of a TreeRequest.
 	Change       *TreeChange // nil if refused or not needed

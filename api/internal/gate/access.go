@@ -89,10 +89,6 @@ func (au *Auth) identify(ctx context.Context, view *state.View, now time.Time) (
 		if isOwnToken(text) {
 			return state.Cluster, view.Access(state.Cluster), nil
 		}
-		if p, ok := delegator(text); ok {
-			au.noteUser(ctx, p.User)
-			return p, view.Access(p), nil
-		}
 		claims, err := au.tokens.Read(strings.TrimPrefix(text, "Bearer "), now)
 		if err != nil {
 			return p, a, fault.InvalidAuthToken
@@ -339,8 +335,12 @@ var methods = map[string]rule{
 	heartbeatpb.Turns_Take_FullMethodName:      {user, read},
 
 	// The audit log has the transactions of these calls.
-	queuepb.Queues_Put_FullMethodName:   {user, read},
-	queuepb.Queues_Claim_FullMethodName: {user, read},
+	queuepb.Queues_Enqueue_FullMethodName: {user, read},
+	queuepb.Queues_Put_FullMethodName:     {user, read},
+	queuepb.Queues_Claim_FullMethodName:   {user, read},
+	queuepb.Queues_Take_FullMethodName:    {user, read},
+	queuepb.Queues_Renew_FullMethodName:   {user, read},
+	queuepb.Queues_Release_FullMethodName: {user, read},
 
 	followpb.Follow_Status_FullMethodName:  {user, read},
 	followpb.Follow_Promote_FullMethodName: {root, write},

@@ -119,9 +119,6 @@ func (a *Audit) caller(ctx context.Context, user string) (_, by string) {
 		}
 	}
 	if user != "" {
-		if isDelegated(ctx) && rpc.CertificateName(ctx) != "" {
-			return user, ByCertificate
-		}
 		if _, ok := tokenOf(ctx); ok {
 			return user, ByToken
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
@@ -77,7 +78,10 @@ func (c *Calls) newMethod(service, name, kind string) *Method {
 		seconds:  c.metrics.seconds.With(name, service, kind),
 	}
 	m.rule, m.diagnostic = ruleOf(m.name), diagnostic[m.name]
-	m.waits = m.name == lockpb.Lock_Lock_FullMethodName || m.name == electionpb.Election_Campaign_FullMethodName
+	switch m.name {
+	case lockpb.Lock_Lock_FullMethodName, electionpb.Election_Campaign_FullMethodName, queuepb.Queues_Take_FullMethodName:
+		m.waits = true
+	}
 	for code := range m.handled {
 		m.handled[code] = c.metrics.handled.With(codes.Code(code).String(), name, service, kind)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -28,7 +29,7 @@ type Write struct {
 	client  *Client // nil until a check needs it
 	mayWait bool
 
-	preludes  []*prelude
+	prelude   *prelude // nil: none
 	isPrelude bool
 
 	view     *state.View // the view on which estimate is based
@@ -250,6 +251,7 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 	}
 	check := (*state.View).CheckQuota
 	_, byWorker := rpc.Header(ctx, quotaclass.ReserveHeader)
+	byWorker = byWorker || w.command.Kind == queueplan.ClaimKind
 	if byWorker {
 		check = (*state.View).CheckQuotaWithReserve
 	}

@@ -110,9 +110,9 @@ func (ws *Writes) send(ctx context.Context, w *Write) (state.Outcome, error) {
 		// It counts until it is applied. Otherwise a client that cancels could fill the log.
 		ctx = context.WithoutCancel(ctx)
 	}
-	if preludes := w.preludes; preludes != nil && !w.full {
-		w.preludes = nil // a second call repeats a write that was applied
-		out, err := ws.sendAfter(ctx, preludes, command)
+	if p := w.prelude; p != nil && !w.full {
+		w.prelude = nil // a second call repeats a write that was applied
+		out, err := ws.sendAfter(ctx, p, command)
 		return out, ws.limiter.fromBackend(err)
 	}
 	out, err := ws.backend.Propose(ctx, command)

@@ -81,8 +81,7 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 		need, blocks = m.needs(r)
 	}
 	grant := m.requestedLease(ctx, r)
-	isMarked := m.kind == state.Txn && gate.HasMarkers(ctx)
-	blocks = blocks || grant != nil || isMarked
+	blocks = blocks || grant != nil
 	client := m.gate.Clients.Of(ctx)
 	client.Competes(began)
 	var write gate.Write
@@ -118,11 +117,6 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	case err != nil:
 	case grant != nil:
 		out, response, err = m.respondWithLease(ctx, grant, r, in, out)
-	case isMarked:
-		var outcome state.Outcome
-		outcome, err = m.gate.ProposeWithMarkers(ctx, any(r).(*pb.TxnRequest))
-		out, err = m.respondToWrite(&outcome, err, out)
-		response = outcome.Response
 	case mayBlock || need == nothing:
 		out, response, err = m.respond(ctx, began, need, r, in, out)
 	case need == barrier:

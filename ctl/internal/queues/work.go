@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"os"
 	"os/exec"
 	"time"
 
@@ -53,7 +54,8 @@ expire.
 
 Signals are forwarded to the running commands. After SIGINT or SIGTERM, work takes no
 more jobs, and exits when they have ended. --finish-wait delays SIGTERM, so that they
-can finish. A job that is interrupted in this way does not use up an attempt.`,
+can finish. A job that is interrupted in this way does not use up an attempt. Without
+--finish-wait, it is available again even if its command exits with 0.`,
 		Example: `
 {{program}} work mail -- ./send.sh
 {{program}} work thumbnails --concurrency 8 --timeout 1m -- python3 resize.py
@@ -154,6 +156,8 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 		// A service manager may have signaled the command directly.
 		stoppedByShutdown := ctx.Err() != nil && (o.Signaled() || w.finishWait == 0)
 		r.Interrupted = o.Interrupted || stoppedByShutdown
+	case w.finishWait == 0 && (o.Interrupted || hasTerminated(signals)):
+		r.Failure, r.Interrupted = errSignaled, true
 	}
 	switch {
 	case o.Remaining == nil, errors.Is(r.Failure, o.Remaining):
@@ -165,7 +169,19 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 	return r
 }
 
+// hasTerminated reports whether SIGINT or SIGTERM is pending. A service manager may have sent it to the command too.
+func hasTerminated(signals <-chan os.Signal) bool {
+	select {
+	case s := <-signals:
+		return child.Terminates(s)
+	default:
+		return false
+	}
+}
+
 var (
+	errSignaled = errors.New("the command has exited with 0 after a signal, so it may not have finished; the job is available again " +
+		"(--finish-wait lets jobs finish)")
 	errTimeout      = errors.New("timeout")
 	errOutputClosed = errors.New("a job has failed after the reader of the output exited; it is left for another worker")
 )

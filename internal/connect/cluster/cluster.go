@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -49,6 +50,8 @@ type Conn struct {
 	pool   *failover.Pool
 	dialer *resolve.Dialer
 	login  *coord.Login // nil without a user
+
+	lackedService atomic.Pointer[time.Time] // see PrefersGRPC
 
 	running sync.WaitGroup // goroutines that end when Client is closed
 }

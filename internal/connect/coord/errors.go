@@ -74,6 +74,37 @@ var grpcCodes = map[int]codes.Code{
 	http.StatusInsufficientStorage:   codes.ResourceExhausted,
 }
 
+// httpStatuses are the usual statuses of gRPC codes, as etcd's gateway has them. The others have 500.
+var httpStatuses = map[codes.Code]int{
+	codes.Canceled:           499,
+	codes.InvalidArgument:    http.StatusBadRequest,
+	codes.FailedPrecondition: http.StatusBadRequest,
+	codes.OutOfRange:         http.StatusBadRequest,
+	codes.Unauthenticated:    http.StatusUnauthorized,
+	codes.PermissionDenied:   http.StatusForbidden,
+	codes.NotFound:           http.StatusNotFound,
+	codes.AlreadyExists:      http.StatusConflict,
+	codes.Aborted:            http.StatusConflict,
+	codes.ResourceExhausted:  http.StatusTooManyRequests,
+	codes.Unimplemented:      http.StatusNotImplemented,
+	codes.Unavailable:        http.StatusServiceUnavailable,
+	codes.DeadlineExceeded:   http.StatusGatewayTimeout,
+}
+
+// HTTPStatusOf returns the status with which a route reports an error.
+func HTTPStatusOf(err error) int {
+	e, ofRoute := errors.AsType[*Error](err)
+	switch {
+	case ofRoute:
+		return e.Status
+	case NeedsLogin(err) || errors.As(err, new(Unauthorized)):
+		return http.StatusUnauthorized
+	case Is(err, rpctypes.ErrRequestTooLarge):
+		return http.StatusRequestEntityTooLarge
+	}
+	return cmp.Or(httpStatuses[StatusOf(err).Code()], http.StatusInternalServerError)
+}
+
 // Is reports whether err is one of etcd's errors, such as rpctypes.ErrLeaseNotFound, whether or not the client
 // library has converted it.
 func Is(err, target error) bool {

@@ -70,13 +70,17 @@ func (r *Request) ReadBody() ([]byte, error) { return r.read(r.Route.Body) }
 func (r *Request) read(b *Body) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		tooLarge := Errorf(http.StatusRequestEntityTooLarge, "the body must not be larger than %d bytes", b.BytesMax)
-		return nil, cmp.Or(b.TooLarge, error(tooLarge))
+		return nil, cmp.Or(b.TooLarge, TooLarge(b.BytesMax))
 	}
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "the body cannot be read: %v", err)
 	}
 	return body, nil
+}
+
+// TooLarge returns the error for a body beyond its limit.
+func TooLarge(bytesMax int64) error {
+	return Errorf(http.StatusRequestEntityTooLarge, "the body must not be larger than %d bytes", bytesMax)
 }
 
 // Decode decodes a JSON body as Route.Body describes it. Unless that is lenient, it rejects unknown fields, so that a

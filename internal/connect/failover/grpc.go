@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -152,6 +153,9 @@ func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 			return c, then, err
 		}
 		next.tried = append(next.tried, e)
+		if next.awaits == anEvent {
+			ctx = metadata.AppendToOutgoingContext(ctx, requestid.RepetitionHeader, "1")
+		}
 	}
 }
 

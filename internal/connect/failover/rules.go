@@ -25,7 +25,8 @@ const (
 	// sent again where that holds.
 	takesID
 
-	// claims is for a unary call whose effect expires if its response is lost. It is sent again like an HTTP request.
+	// claims is for a unary call of a worker, which may wait, and does no harm if it is executed twice. It is sent again like an HTTP
+	// request, and then has requestid.RepetitionHeader.
 	claims
 
 	// resumes is for a stream that its caller opens again. It ends with ErrAbandoned.
@@ -106,8 +107,12 @@ var rules = map[string]rule{
 	heartbeatpb.Heartbeats_Send_FullMethodName: repeats,
 	heartbeatpb.Turns_Take_FullMethodName:      restarts,
 
-	queuepb.Queues_Put_FullMethodName:   takesID,
-	queuepb.Queues_Claim_FullMethodName: claims,
+	queuepb.Queues_Enqueue_FullMethodName: takesID,
+	queuepb.Queues_Put_FullMethodName:     takesID,
+	queuepb.Queues_Claim_FullMethodName:   takesID,
+	queuepb.Queues_Take_FullMethodName:    claims,
+	queuepb.Queues_Renew_FullMethodName:   claims,
+	queuepb.Queues_Release_FullMethodName: claims,
 
 	healthpb.Health_Check_FullMethodName: repeats,
 	healthpb.Health_List_FullMethodName:  repeats,

@@ -26,7 +26,7 @@ type PutRequest struct {
 	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	Job           *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	Digest        []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"` // see Marker
+	Digest        []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"` // only members of version 0.9.0 read it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,7 +179,7 @@ type PutResponse struct {
 	Id            int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Duplicate     bool                   `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	Rejection     *Failure               `protobuf:"bytes,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
-	HasQuota      bool                   `protobuf:"varint,4,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"` // the keys of jobs count against a quota
+	HasQuota      bool                   `protobuf:"varint,4,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"` // only for Put: the keys of jobs count against a quota
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +242,67 @@ func (x *PutResponse) GetHasQuota() bool {
 	return false
 }
 
+// Failure is the error of a route.
+type Failure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HttpStatus    int32                  `protobuf:"varint,1,opt,name=http_status,json=httpStatus,proto3" json:"http_status,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Exceeded      string                 `protobuf:"bytes,4,opt,name=exceeded,proto3" json:"exceeded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Failure) Reset() {
+	*x = Failure{}
+	mi := &file_queue_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Failure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Failure) ProtoMessage() {}
+
+func (x *Failure) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
+func (*Failure) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Failure) GetHttpStatus() int32 {
+	if x != nil {
+		return x.HttpStatus
+	}
+	return 0
+}
+
+func (x *Failure) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Failure) GetExceeded() string {
+	if x != nil {
+		return x.Exceeded
+	}
+	return ""
+}
+
 type ClaimRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -253,7 +314,7 @@ type ClaimRequest struct {
 
 func (x *ClaimRequest) Reset() {
 	*x = ClaimRequest{}
-	mi := &file_queue_proto_msgTypes[3]
+	mi := &file_queue_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -265,7 +326,7 @@ func (x *ClaimRequest) String() string {
 func (*ClaimRequest) ProtoMessage() {}
 
 func (x *ClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[3]
+	mi := &file_queue_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -278,7 +339,7 @@ func (x *ClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRequest.ProtoReflect.Descriptor instead.
 func (*ClaimRequest) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{3}
+	return file_queue_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ClaimRequest) GetNamespace() []byte {
@@ -312,7 +373,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_queue_proto_msgTypes[4]
+	mi := &file_queue_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +385,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[4]
+	mi := &file_queue_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +398,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{4}
+	return file_queue_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Worker) GetTtl() int64 {
@@ -356,14 +417,17 @@ func (x *Worker) GetName() string {
 
 type ClaimResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Claims        []*Claim               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"` // one for each worker; empty if no job is free
+	Claims        []*Claim               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`          // for the first workers
+	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the other workers have no claim although jobs may be free
+	Recorded      bool                   `protobuf:"varint,3,opt,name=recorded,proto3" json:"recorded,omitempty"`     // a repetition with the same request ID gets the same claims
+	Repeated      bool                   `protobuf:"varint,4,opt,name=repeated,proto3" json:"repeated,omitempty"`     // this is such a repetition. A claim that has ended meanwhile is empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
 	*x = ClaimResponse{}
-	mi := &file_queue_proto_msgTypes[5]
+	mi := &file_queue_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +439,7 @@ func (x *ClaimResponse) String() string {
 func (*ClaimResponse) ProtoMessage() {}
 
 func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[5]
+	mi := &file_queue_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +452,7 @@ func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResponse.ProtoReflect.Descriptor instead.
 func (*ClaimResponse) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{5}
+	return file_queue_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClaimResponse) GetClaims() []*Claim {
@@ -398,11 +462,32 @@ func (x *ClaimResponse) GetClaims() []*Claim {
 	return nil
 }
 
+func (x *ClaimResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *ClaimResponse) GetRecorded() bool {
+	if x != nil {
+		return x.Recorded
+	}
+	return false
+}
+
+func (x *ClaimResponse) GetRepeated() bool {
+	if x != nil {
+		return x.Repeated
+	}
+	return false
+}
+
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Receipt       string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	Job           []byte                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`           // the value below jobs/
-	Previous      []byte                 `protobuf:"bytes,3,opt,name=previous,proto3" json:"previous,omitempty"` // that value before the claim
+	Previous      []byte                 `protobuf:"bytes,3,opt,name=previous,proto3" json:"previous,omitempty"` // that value before the claim; missing in a repetition
 	Body          []byte                 `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -410,7 +495,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_queue_proto_msgTypes[6]
+	mi := &file_queue_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +507,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[6]
+	mi := &file_queue_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +520,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{6}
+	return file_queue_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Claim) GetReceipt() string {
@@ -466,99 +551,29 @@ func (x *Claim) GetBody() []byte {
 	return nil
 }
 
-// Failure is the error of a route, or a gRPC status.
-type Failure struct {
+type TakeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	HttpStatus    int32                  `protobuf:"varint,1,opt,name=http_status,json=httpStatus,proto3" json:"http_status,omitempty"` // 0 for a gRPC status
-	Code          uint32                 `protobuf:"varint,2,opt,name=code,proto3" json:"code,omitempty"`
-	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	Exceeded      string                 `protobuf:"bytes,4,opt,name=exceeded,proto3" json:"exceeded,omitempty"`
+	Queue         string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Worker        *Worker                `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
+	Wait          int64                  `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Failure) Reset() {
-	*x = Failure{}
-	mi := &file_queue_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Failure) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Failure) ProtoMessage() {}
-
-func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
-func (*Failure) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *Failure) GetHttpStatus() int32 {
-	if x != nil {
-		return x.HttpStatus
-	}
-	return 0
-}
-
-func (x *Failure) GetCode() uint32 {
-	if x != nil {
-		return x.Code
-	}
-	return 0
-}
-
-func (x *Failure) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
-func (x *Failure) GetExceeded() string {
-	if x != nil {
-		return x.Exceeded
-	}
-	return ""
-}
-
-// Marker is the put that carries the request ID of a job.
-type Marker struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Position      string                 `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	Digest        []byte                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"` // the value of the put
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Marker) Reset() {
-	*x = Marker{}
+func (x *TakeRequest) Reset() {
+	*x = TakeRequest{}
 	mi := &file_queue_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Marker) String() string {
+func (x *TakeRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Marker) ProtoMessage() {}
+func (*TakeRequest) ProtoMessage() {}
 
-func (x *Marker) ProtoReflect() protoreflect.Message {
+func (x *TakeRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_queue_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -570,314 +585,320 @@ func (x *Marker) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Marker.ProtoReflect.Descriptor instead.
-func (*Marker) Descriptor() ([]byte, []int) {
+// Deprecated: Use TakeRequest.ProtoReflect.Descriptor instead.
+func (*TakeRequest) Descriptor() ([]byte, []int) {
 	return file_queue_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *Marker) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *Marker) GetPosition() string {
-	if x != nil {
-		return x.Position
-	}
-	return ""
-}
-
-func (x *Marker) GetDigest() []byte {
-	if x != nil {
-		return x.Digest
-	}
-	return nil
-}
-
-// Markers are puts of one key that precede a transaction; see MarkersHeader.
-type Markers struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Markers       []*Marker              `protobuf:"bytes,2,rep,name=markers,proto3" json:"markers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Markers) Reset() {
-	*x = Markers{}
-	mi := &file_queue_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Markers) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Markers) ProtoMessage() {}
-
-func (x *Markers) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Markers.ProtoReflect.Descriptor instead.
-func (*Markers) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *Markers) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *Markers) GetMarkers() []*Marker {
-	if x != nil {
-		return x.Markers
-	}
-	return nil
-}
-
-// Batch is the requests for one queue that a member forwards to its leader.
-type Batch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
-	Namespace     []byte                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Queue         string                 `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	Requests      []*Forwarded           `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Batch) Reset() {
-	*x = Batch{}
-	mi := &file_queue_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Batch) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Batch) ProtoMessage() {}
-
-func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Batch.ProtoReflect.Descriptor instead.
-func (*Batch) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *Batch) GetTerm() uint64 {
-	if x != nil {
-		return x.Term
-	}
-	return 0
-}
-
-func (x *Batch) GetNamespace() []byte {
-	if x != nil {
-		return x.Namespace
-	}
-	return nil
-}
-
-func (x *Batch) GetQueue() string {
+func (x *TakeRequest) GetQueue() string {
 	if x != nil {
 		return x.Queue
 	}
 	return ""
 }
 
-func (x *Batch) GetRequests() []*Forwarded {
-	if x != nil {
-		return x.Requests
-	}
-	return nil
-}
-
-// Forwarded has either a job or a worker.
-type Forwarded struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Job           *Job                   `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	Marker        *Marker                `protobuf:"bytes,3,opt,name=marker,proto3" json:"marker,omitempty"`
-	Worker        *Worker                `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Forwarded) Reset() {
-	*x = Forwarded{}
-	mi := &file_queue_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Forwarded) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Forwarded) ProtoMessage() {}
-
-func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
-func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *Forwarded) GetCaller() *Caller {
-	if x != nil {
-		return x.Caller
-	}
-	return nil
-}
-
-func (x *Forwarded) GetJob() *Job {
-	if x != nil {
-		return x.Job
-	}
-	return nil
-}
-
-func (x *Forwarded) GetMarker() *Marker {
-	if x != nil {
-		return x.Marker
-	}
-	return nil
-}
-
-func (x *Forwarded) GetWorker() *Worker {
+func (x *TakeRequest) GetWorker() *Worker {
 	if x != nil {
 		return x.Worker
 	}
 	return nil
 }
 
-// Caller is a client that a member has authenticated.
-type Caller struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	User          []byte                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // the auth revision of its login
-	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
-	Certificate   []byte                 `protobuf:"bytes,4,opt,name=certificate,proto3" json:"certificate,omitempty"` // the common name, unless it has sent a token
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Caller) Reset() {
-	*x = Caller{}
-	mi := &file_queue_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Caller) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Caller) ProtoMessage() {}
-
-func (x *Caller) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[12]
+func (x *TakeRequest) GetWait() int64 {
 	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Caller.ProtoReflect.Descriptor instead.
-func (*Caller) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *Caller) GetUser() []byte {
-	if x != nil {
-		return x.User
-	}
-	return nil
-}
-
-func (x *Caller) GetRevision() uint64 {
-	if x != nil {
-		return x.Revision
+		return x.Wait
 	}
 	return 0
 }
 
-func (x *Caller) GetAddress() string {
+// TakeResponse is empty if no job is free.
+type TakeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Receipt       string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Id            int64                  `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	Attempt       int64                  `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Body          []byte                 `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
+	Waited        int64                  `protobuf:"varint,5,opt,name=waited,proto3" json:"waited,omitempty"` // the TTL began no earlier than this long after the call
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeResponse) Reset() {
+	*x = TakeResponse{}
+	mi := &file_queue_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeResponse) ProtoMessage() {}
+
+func (x *TakeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[9]
 	if x != nil {
-		return x.Address
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeResponse.ProtoReflect.Descriptor instead.
+func (*TakeResponse) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *TakeResponse) GetReceipt() string {
+	if x != nil {
+		return x.Receipt
 	}
 	return ""
 }
 
-func (x *Caller) GetCertificate() []byte {
+func (x *TakeResponse) GetId() int64 {
 	if x != nil {
-		return x.Certificate
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TakeResponse) GetAttempt() int64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TakeResponse) GetBody() []byte {
+	if x != nil {
+		return x.Body
 	}
 	return nil
 }
 
-// Results has one element for each request of a Batch.
-type Results struct {
+func (x *TakeResponse) GetWaited() int64 {
+	if x != nil {
+		return x.Waited
+	}
+	return 0
+}
+
+type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	Receipt       string                 `protobuf:"bytes,3,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Results) Reset() {
-	*x = Results{}
+func (x *RenewRequest) Reset() {
+	*x = RenewRequest{}
+	mi := &file_queue_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewRequest) ProtoMessage() {}
+
+func (x *RenewRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
+func (*RenewRequest) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RenewRequest) GetNamespace() []byte {
+	if x != nil {
+		return x.Namespace
+	}
+	return nil
+}
+
+func (x *RenewRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *RenewRequest) GetReceipt() string {
+	if x != nil {
+		return x.Receipt
+	}
+	return ""
+}
+
+type RenewResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gone          bool                   `protobuf:"varint,1,opt,name=gone,proto3" json:"gone,omitempty"` // the claim has expired or ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewResponse) Reset() {
+	*x = RenewResponse{}
+	mi := &file_queue_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewResponse) ProtoMessage() {}
+
+func (x *RenewResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
+func (*RenewResponse) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RenewResponse) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
+}
+
+type ReleaseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	Receipt       string                 `protobuf:"bytes,3,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Delay         int64                  `protobuf:"varint,4,opt,name=delay,proto3" json:"delay,omitempty"` // -1: it doubles with each attempt
+	Error         []byte                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	Interrupted   bool                   `protobuf:"varint,6,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseRequest) Reset() {
+	*x = ReleaseRequest{}
+	mi := &file_queue_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseRequest) ProtoMessage() {}
+
+func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
+func (*ReleaseRequest) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ReleaseRequest) GetNamespace() []byte {
+	if x != nil {
+		return x.Namespace
+	}
+	return nil
+}
+
+func (x *ReleaseRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ReleaseRequest) GetReceipt() string {
+	if x != nil {
+		return x.Receipt
+	}
+	return ""
+}
+
+func (x *ReleaseRequest) GetDelay() int64 {
+	if x != nil {
+		return x.Delay
+	}
+	return 0
+}
+
+func (x *ReleaseRequest) GetError() []byte {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *ReleaseRequest) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
+}
+
+type ReleaseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gone          bool                   `protobuf:"varint,1,opt,name=gone,proto3" json:"gone,omitempty"` // the claim has expired or ended
+	Dead          bool                   `protobuf:"varint,2,opt,name=dead,proto3" json:"dead,omitempty"`
+	DelaySeconds  int64                  `protobuf:"varint,3,opt,name=delay_seconds,json=delaySeconds,proto3" json:"delay_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseResponse) Reset() {
+	*x = ReleaseResponse{}
 	mi := &file_queue_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Results) String() string {
+func (x *ReleaseResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Results) ProtoMessage() {}
+func (*ReleaseResponse) ProtoMessage() {}
 
-func (x *Results) ProtoReflect() protoreflect.Message {
+func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_queue_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -889,41 +910,60 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Results.ProtoReflect.Descriptor instead.
-func (*Results) Descriptor() ([]byte, []int) {
+// Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
+func (*ReleaseResponse) Descriptor() ([]byte, []int) {
 	return file_queue_proto_rawDescGZIP(), []int{13}
 }
 
-func (x *Results) GetResults() []*Result {
+func (x *ReleaseResponse) GetGone() bool {
 	if x != nil {
-		return x.Results
+		return x.Gone
 	}
-	return nil
+	return false
 }
 
-type Result struct {
+func (x *ReleaseResponse) GetDead() bool {
+	if x != nil {
+		return x.Dead
+	}
+	return false
+}
+
+func (x *ReleaseResponse) GetDelaySeconds() int64 {
+	if x != nil {
+		return x.DelaySeconds
+	}
+	return 0
+}
+
+// EnqueueCommand adds a job.
+type EnqueueCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Failure       *Failure               `protobuf:"bytes,1,opt,name=failure,proto3" json:"failure,omitempty"`
-	Added         *PutResponse           `protobuf:"bytes,2,opt,name=added,proto3" json:"added,omitempty"`
-	Claim         *Claim                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
+	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"` // of all keys of the queue
+	Job           *Job                   `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	Time          int64                  `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
+	Due           int64                  `protobuf:"varint,4,opt,name=due,proto3" json:"due,omitempty"` // the end of the delay; 0 if the host's clock is not monitored
+	DelayLease    int64                  `protobuf:"varint,5,opt,name=delay_lease,json=delayLease,proto3" json:"delay_lease,omitempty"`
+	KeyLease      int64                  `protobuf:"varint,6,opt,name=key_lease,json=keyLease,proto3" json:"key_lease,omitempty"`
+	OnlyKnown     bool                   `protobuf:"varint,7,opt,name=only_known,json=onlyKnown,proto3" json:"only_known,omitempty"` // add nothing, and only recognize a duplicate or a repetition
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Result) Reset() {
-	*x = Result{}
+func (x *EnqueueCommand) Reset() {
+	*x = EnqueueCommand{}
 	mi := &file_queue_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Result) String() string {
+func (x *EnqueueCommand) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Result) ProtoMessage() {}
+func (*EnqueueCommand) ProtoMessage() {}
 
-func (x *Result) ProtoReflect() protoreflect.Message {
+func (x *EnqueueCommand) ProtoReflect() protoreflect.Message {
 	mi := &file_queue_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -935,30 +975,188 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Result.ProtoReflect.Descriptor instead.
-func (*Result) Descriptor() ([]byte, []int) {
+// Deprecated: Use EnqueueCommand.ProtoReflect.Descriptor instead.
+func (*EnqueueCommand) Descriptor() ([]byte, []int) {
 	return file_queue_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *Result) GetFailure() *Failure {
+func (x *EnqueueCommand) GetPrefix() []byte {
 	if x != nil {
-		return x.Failure
+		return x.Prefix
 	}
 	return nil
 }
 
-func (x *Result) GetAdded() *PutResponse {
+func (x *EnqueueCommand) GetJob() *Job {
 	if x != nil {
-		return x.Added
+		return x.Job
 	}
 	return nil
 }
 
-func (x *Result) GetClaim() *Claim {
+func (x *EnqueueCommand) GetTime() int64 {
 	if x != nil {
-		return x.Claim
+		return x.Time
+	}
+	return 0
+}
+
+func (x *EnqueueCommand) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
+}
+
+func (x *EnqueueCommand) GetDelayLease() int64 {
+	if x != nil {
+		return x.DelayLease
+	}
+	return 0
+}
+
+func (x *EnqueueCommand) GetKeyLease() int64 {
+	if x != nil {
+		return x.KeyLease
+	}
+	return 0
+}
+
+func (x *EnqueueCommand) GetOnlyKnown() bool {
+	if x != nil {
+		return x.OnlyKnown
+	}
+	return false
+}
+
+// ClaimCommand gives the oldest free jobs to workers.
+type ClaimCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
+	Claimants     []*Claimant            `protobuf:"bytes,3,rep,name=claimants,proto3" json:"claimants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimCommand) Reset() {
+	*x = ClaimCommand{}
+	mi := &file_queue_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimCommand) ProtoMessage() {}
+
+func (x *ClaimCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimCommand.ProtoReflect.Descriptor instead.
+func (*ClaimCommand) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ClaimCommand) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
 	}
 	return nil
+}
+
+func (x *ClaimCommand) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *ClaimCommand) GetClaimants() []*Claimant {
+	if x != nil {
+		return x.Claimants
+	}
+	return nil
+}
+
+// Claimant is a worker with the parts of its future claim.
+type Claimant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Seconds       int64                  `protobuf:"varint,2,opt,name=seconds,proto3" json:"seconds,omitempty"` // the TTL
+	Random        int64                  `protobuf:"varint,3,opt,name=random,proto3" json:"random,omitempty"`   // the end of the receipt
+	Lease         int64                  `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Claimant) Reset() {
+	*x = Claimant{}
+	mi := &file_queue_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Claimant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Claimant) ProtoMessage() {}
+
+func (x *Claimant) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Claimant.ProtoReflect.Descriptor instead.
+func (*Claimant) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Claimant) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Claimant) GetSeconds() int64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *Claimant) GetRandom() int64 {
+	if x != nil {
+		return x.Random
+	}
+	return 0
+}
+
+func (x *Claimant) GetLease() int64 {
+	if x != nil {
+		return x.Lease
+	}
+	return 0
 }
 
 var File_queue_proto protoreflect.FileDescriptor
@@ -984,58 +1182,84 @@ const file_queue_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x123\n" +
 	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\x12\x1b\n" +
-	"\thas_quota\x18\x04 \x01(\bR\bhasQuota\"r\n" +
+	"\thas_quota\x18\x04 \x01(\bR\bhasQuota\"f\n" +
+	"\aFailure\x12\x1f\n" +
+	"\vhttp_status\x18\x01 \x01(\x05R\n" +
+	"httpStatus\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1a\n" +
+	"\bexceeded\x18\x04 \x01(\tR\bexceededJ\x04\b\x02\x10\x03\"r\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12.\n" +
 	"\aworkers\x18\x03 \x03(\v2\x14.kvorum.queue.WorkerR\aworkers\".\n" +
 	"\x06Worker\x12\x10\n" +
 	"\x03ttl\x18\x01 \x01(\x03R\x03ttl\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"<\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x94\x01\n" +
 	"\rClaimResponse\x12+\n" +
-	"\x06claims\x18\x01 \x03(\v2\x13.kvorum.queue.ClaimR\x06claims\"c\n" +
+	"\x06claims\x18\x01 \x03(\v2\x13.kvorum.queue.ClaimR\x06claims\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x02 \x01(\bR\n" +
+	"incomplete\x12\x1a\n" +
+	"\brecorded\x18\x03 \x01(\bR\brecorded\x12\x1a\n" +
+	"\brepeated\x18\x04 \x01(\bR\brepeated\"c\n" +
 	"\x05Claim\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\fR\x03job\x12\x1a\n" +
 	"\bprevious\x18\x03 \x01(\fR\bprevious\x12\x12\n" +
-	"\x04body\x18\x04 \x01(\fR\x04body\"t\n" +
-	"\aFailure\x12\x1f\n" +
-	"\vhttp_status\x18\x01 \x01(\x05R\n" +
-	"httpStatus\x12\x12\n" +
-	"\x04code\x18\x02 \x01(\rR\x04code\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1a\n" +
-	"\bexceeded\x18\x04 \x01(\tR\bexceeded\"L\n" +
-	"\x06Marker\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\bposition\x18\x02 \x01(\tR\bposition\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\"K\n" +
-	"\aMarkers\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12.\n" +
-	"\amarkers\x18\x02 \x03(\v2\x14.kvorum.queue.MarkerR\amarkers\"\x84\x01\n" +
-	"\x05Batch\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1c\n" +
-	"\tnamespace\x18\x02 \x01(\fR\tnamespace\x12\x14\n" +
-	"\x05queue\x18\x03 \x01(\tR\x05queue\x123\n" +
-	"\brequests\x18\x04 \x03(\v2\x17.kvorum.queue.ForwardedR\brequests\"\xba\x01\n" +
-	"\tForwarded\x12,\n" +
-	"\x06caller\x18\x01 \x01(\v2\x14.kvorum.queue.CallerR\x06caller\x12#\n" +
-	"\x03job\x18\x02 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12,\n" +
-	"\x06marker\x18\x03 \x01(\v2\x14.kvorum.queue.MarkerR\x06marker\x12,\n" +
-	"\x06worker\x18\x04 \x01(\v2\x14.kvorum.queue.WorkerR\x06worker\"t\n" +
-	"\x06Caller\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\fR\x04user\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\x12 \n" +
-	"\vcertificate\x18\x04 \x01(\fR\vcertificate\"9\n" +
-	"\aResults\x12.\n" +
-	"\aresults\x18\x01 \x03(\v2\x14.kvorum.queue.ResultR\aresults\"\x95\x01\n" +
-	"\x06Result\x12/\n" +
-	"\afailure\x18\x01 \x01(\v2\x15.kvorum.queue.FailureR\afailure\x12/\n" +
-	"\x05added\x18\x02 \x01(\v2\x19.kvorum.queue.PutResponseR\x05added\x12)\n" +
-	"\x05claim\x18\x03 \x01(\v2\x13.kvorum.queue.ClaimR\x05claim2\x86\x01\n" +
-	"\x06Queues\x12:\n" +
+	"\x04body\x18\x04 \x01(\fR\x04body\"e\n" +
+	"\vTakeRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12,\n" +
+	"\x06worker\x18\x02 \x01(\v2\x14.kvorum.queue.WorkerR\x06worker\x12\x12\n" +
+	"\x04wait\x18\x03 \x01(\x03R\x04wait\"~\n" +
+	"\fTakeResponse\x12\x18\n" +
+	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x03R\x02id\x12\x18\n" +
+	"\aattempt\x18\x03 \x01(\x03R\aattempt\x12\x12\n" +
+	"\x04body\x18\x04 \x01(\fR\x04body\x12\x16\n" +
+	"\x06waited\x18\x05 \x01(\x03R\x06waited\"\\\n" +
+	"\fRenewRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x18\n" +
+	"\areceipt\x18\x03 \x01(\tR\areceipt\"#\n" +
+	"\rRenewResponse\x12\x12\n" +
+	"\x04gone\x18\x01 \x01(\bR\x04gone\"\xac\x01\n" +
+	"\x0eReleaseRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x18\n" +
+	"\areceipt\x18\x03 \x01(\tR\areceipt\x12\x14\n" +
+	"\x05delay\x18\x04 \x01(\x03R\x05delay\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\fR\x05error\x12 \n" +
+	"\vinterrupted\x18\x06 \x01(\bR\vinterrupted\"^\n" +
+	"\x0fReleaseResponse\x12\x12\n" +
+	"\x04gone\x18\x01 \x01(\bR\x04gone\x12\x12\n" +
+	"\x04dead\x18\x02 \x01(\bR\x04dead\x12#\n" +
+	"\rdelay_seconds\x18\x03 \x01(\x03R\fdelaySeconds\"\xd0\x01\n" +
+	"\x0eEnqueueCommand\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12#\n" +
+	"\x03job\x18\x02 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12\x12\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x10\n" +
+	"\x03due\x18\x04 \x01(\x03R\x03due\x12\x1f\n" +
+	"\vdelay_lease\x18\x05 \x01(\x03R\n" +
+	"delayLease\x12\x1b\n" +
+	"\tkey_lease\x18\x06 \x01(\x03R\bkeyLease\x12\x1d\n" +
+	"\n" +
+	"only_known\x18\a \x01(\bR\tonlyKnown\"p\n" +
+	"\fClaimCommand\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\x124\n" +
+	"\tclaimants\x18\x03 \x03(\v2\x16.kvorum.queue.ClaimantR\tclaimants\"f\n" +
+	"\bClaimant\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x18\n" +
+	"\aseconds\x18\x02 \x01(\x03R\aseconds\x12\x16\n" +
+	"\x06random\x18\x03 \x01(\x03R\x06random\x12\x14\n" +
+	"\x05lease\x18\x04 \x01(\x03R\x05lease2\x8f\x03\n" +
+	"\x06Queues\x12>\n" +
+	"\aEnqueue\x12\x18.kvorum.queue.PutRequest\x1a\x19.kvorum.queue.PutResponse\x12:\n" +
 	"\x03Put\x12\x18.kvorum.queue.PutRequest\x1a\x19.kvorum.queue.PutResponse\x12@\n" +
-	"\x05Claim\x12\x1a.kvorum.queue.ClaimRequest\x1a\x1b.kvorum.queue.ClaimResponseB2Z0github.com/kvorum/kvorum/internal/format/queuepbb\x06proto3"
+	"\x05Claim\x12\x1a.kvorum.queue.ClaimRequest\x1a\x1b.kvorum.queue.ClaimResponse\x12=\n" +
+	"\x04Take\x12\x19.kvorum.queue.TakeRequest\x1a\x1a.kvorum.queue.TakeResponse\x12@\n" +
+	"\x05Renew\x12\x1a.kvorum.queue.RenewRequest\x1a\x1b.kvorum.queue.RenewResponse\x12F\n" +
+	"\aRelease\x12\x1c.kvorum.queue.ReleaseRequest\x1a\x1d.kvorum.queue.ReleaseResponseB2Z0github.com/kvorum/kvorum/internal/format/queuepbb\x06proto3"
 
 var (
 	file_queue_proto_rawDescOnce sync.Once
@@ -1049,48 +1273,51 @@ func file_queue_proto_rawDescGZIP() []byte {
 	return file_queue_proto_rawDescData
 }
 
-var file_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_queue_proto_goTypes = []any{
-	(*PutRequest)(nil),    // 0: kvorum.queue.PutRequest
-	(*Job)(nil),           // 1: kvorum.queue.Job
-	(*PutResponse)(nil),   // 2: kvorum.queue.PutResponse
-	(*ClaimRequest)(nil),  // 3: kvorum.queue.ClaimRequest
-	(*Worker)(nil),        // 4: kvorum.queue.Worker
-	(*ClaimResponse)(nil), // 5: kvorum.queue.ClaimResponse
-	(*Claim)(nil),         // 6: kvorum.queue.Claim
-	(*Failure)(nil),       // 7: kvorum.queue.Failure
-	(*Marker)(nil),        // 8: kvorum.queue.Marker
-	(*Markers)(nil),       // 9: kvorum.queue.Markers
-	(*Batch)(nil),         // 10: kvorum.queue.Batch
-	(*Forwarded)(nil),     // 11: kvorum.queue.Forwarded
-	(*Caller)(nil),        // 12: kvorum.queue.Caller
-	(*Results)(nil),       // 13: kvorum.queue.Results
-	(*Result)(nil),        // 14: kvorum.queue.Result
+	(*PutRequest)(nil),      // 0: kvorum.queue.PutRequest
+	(*Job)(nil),             // 1: kvorum.queue.Job
+	(*PutResponse)(nil),     // 2: kvorum.queue.PutResponse
+	(*Failure)(nil),         // 3: kvorum.queue.Failure
+	(*ClaimRequest)(nil),    // 4: kvorum.queue.ClaimRequest
+	(*Worker)(nil),          // 5: kvorum.queue.Worker
+	(*ClaimResponse)(nil),   // 6: kvorum.queue.ClaimResponse
+	(*Claim)(nil),           // 7: kvorum.queue.Claim
+	(*TakeRequest)(nil),     // 8: kvorum.queue.TakeRequest
+	(*TakeResponse)(nil),    // 9: kvorum.queue.TakeResponse
+	(*RenewRequest)(nil),    // 10: kvorum.queue.RenewRequest
+	(*RenewResponse)(nil),   // 11: kvorum.queue.RenewResponse
+	(*ReleaseRequest)(nil),  // 12: kvorum.queue.ReleaseRequest
+	(*ReleaseResponse)(nil), // 13: kvorum.queue.ReleaseResponse
+	(*EnqueueCommand)(nil),  // 14: kvorum.queue.EnqueueCommand
+	(*ClaimCommand)(nil),    // 15: kvorum.queue.ClaimCommand
+	(*Claimant)(nil),        // 16: kvorum.queue.Claimant
 }
 var file_queue_proto_depIdxs = []int32{
 	1,  // 0: kvorum.queue.PutRequest.job:type_name -> kvorum.queue.Job
-	7,  // 1: kvorum.queue.PutResponse.rejection:type_name -> kvorum.queue.Failure
-	4,  // 2: kvorum.queue.ClaimRequest.workers:type_name -> kvorum.queue.Worker
-	6,  // 3: kvorum.queue.ClaimResponse.claims:type_name -> kvorum.queue.Claim
-	8,  // 4: kvorum.queue.Markers.markers:type_name -> kvorum.queue.Marker
-	11, // 5: kvorum.queue.Batch.requests:type_name -> kvorum.queue.Forwarded
-	12, // 6: kvorum.queue.Forwarded.caller:type_name -> kvorum.queue.Caller
-	1,  // 7: kvorum.queue.Forwarded.job:type_name -> kvorum.queue.Job
-	8,  // 8: kvorum.queue.Forwarded.marker:type_name -> kvorum.queue.Marker
-	4,  // 9: kvorum.queue.Forwarded.worker:type_name -> kvorum.queue.Worker
-	14, // 10: kvorum.queue.Results.results:type_name -> kvorum.queue.Result
-	7,  // 11: kvorum.queue.Result.failure:type_name -> kvorum.queue.Failure
-	2,  // 12: kvorum.queue.Result.added:type_name -> kvorum.queue.PutResponse
-	6,  // 13: kvorum.queue.Result.claim:type_name -> kvorum.queue.Claim
-	0,  // 14: kvorum.queue.Queues.Put:input_type -> kvorum.queue.PutRequest
-	3,  // 15: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
-	2,  // 16: kvorum.queue.Queues.Put:output_type -> kvorum.queue.PutResponse
-	5,  // 17: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	3,  // 1: kvorum.queue.PutResponse.rejection:type_name -> kvorum.queue.Failure
+	5,  // 2: kvorum.queue.ClaimRequest.workers:type_name -> kvorum.queue.Worker
+	7,  // 3: kvorum.queue.ClaimResponse.claims:type_name -> kvorum.queue.Claim
+	5,  // 4: kvorum.queue.TakeRequest.worker:type_name -> kvorum.queue.Worker
+	1,  // 5: kvorum.queue.EnqueueCommand.job:type_name -> kvorum.queue.Job
+	16, // 6: kvorum.queue.ClaimCommand.claimants:type_name -> kvorum.queue.Claimant
+	0,  // 7: kvorum.queue.Queues.Enqueue:input_type -> kvorum.queue.PutRequest
+	0,  // 8: kvorum.queue.Queues.Put:input_type -> kvorum.queue.PutRequest
+	4,  // 9: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
+	8,  // 10: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
+	10, // 11: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
+	12, // 12: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
+	2,  // 13: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
+	2,  // 14: kvorum.queue.Queues.Put:output_type -> kvorum.queue.PutResponse
+	6,  // 15: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
+	9,  // 16: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
+	11, // 17: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
+	13, // 18: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
+	13, // [13:19] is the sub-list for method output_type
+	7,  // [7:13] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_queue_proto_init() }
@@ -1104,7 +1331,7 @@ func file_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_queue_proto_rawDesc), len(file_queue_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

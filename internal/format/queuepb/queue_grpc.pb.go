@@ -19,21 +19,38 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Queues_Put_FullMethodName   = "/kvorum.queue.Queues/Put"
-	Queues_Claim_FullMethodName = "/kvorum.queue.Queues/Claim"
+	Queues_Enqueue_FullMethodName = "/kvorum.queue.Queues/Enqueue"
+	Queues_Put_FullMethodName     = "/kvorum.queue.Queues/Put"
+	Queues_Claim_FullMethodName   = "/kvorum.queue.Queues/Claim"
+	Queues_Take_FullMethodName    = "/kvorum.queue.Queues/Take"
+	Queues_Renew_FullMethodName   = "/kvorum.queue.Queues/Renew"
+	Queues_Release_FullMethodName = "/kvorum.queue.Queues/Release"
 )
 
 // QueuesClient is the client API for Queues service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Queues has the operations for which the hosts of a queue would otherwise race. The routes of members and proxies call it.
-// All durations are in nanoseconds.
+// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
+//
+// The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
+// for Enqueue, Put and Claim below state format 11.
+//
+// All durations are in nanoseconds. A proxy with a namespace sets the field of that name.
 type QueuesClient interface {
-	// Put adds a job. It honors a request ID.
+	// Enqueue adds a job. It honors a request ID.
+	Enqueue(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
+	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
 	Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
-	// Claim gives the oldest free jobs to workers. It does not wait for a job.
+	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
+	// it writes nothing, and only reports whether the call is a repetition.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
+	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
+	Take(ctx context.Context, in *TakeRequest, opts ...grpc.CallOption) (*TakeResponse, error)
+	// Renew extends a claim by the TTL in its receipt.
+	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
+	// Release ends an attempt that has not finished its job.
+	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
 }
 
 type queuesClient struct {
@@ -42,6 +59,16 @@ type queuesClient struct {
 
 func NewQueuesClient(cc grpc.ClientConnInterface) QueuesClient {
 	return &queuesClient{cc}
+}
+
+func (c *queuesClient) Enqueue(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PutResponse)
+	err := c.cc.Invoke(ctx, Queues_Enqueue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
 }
 
 func (c *queuesClient) Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error) {
@@ -64,17 +91,60 @@ func (c *queuesClient) Claim(ctx context.Context, in *ClaimRequest, opts ...grpc
 	return out, nil
 }
 
+func (c *queuesClient) Take(ctx context.Context, in *TakeRequest, opts ...grpc.CallOption) (*TakeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TakeResponse)
+	err := c.cc.Invoke(ctx, Queues_Take_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenewResponse)
+	err := c.cc.Invoke(ctx, Queues_Renew_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReleaseResponse)
+	err := c.cc.Invoke(ctx, Queues_Release_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // QueuesServer is the server API for Queues service.
 // All implementations must embed UnimplementedQueuesServer
 // for forward compatibility.
 //
-// Queues has the operations for which the hosts of a queue would otherwise race. The routes of members and proxies call it.
-// All durations are in nanoseconds.
+// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
+//
+// The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
+// for Enqueue, Put and Claim below state format 11.
+//
+// All durations are in nanoseconds. A proxy with a namespace sets the field of that name.
 type QueuesServer interface {
-	// Put adds a job. It honors a request ID.
+	// Enqueue adds a job. It honors a request ID.
+	Enqueue(context.Context, *PutRequest) (*PutResponse, error)
+	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
 	Put(context.Context, *PutRequest) (*PutResponse, error)
-	// Claim gives the oldest free jobs to workers. It does not wait for a job.
+	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
+	// it writes nothing, and only reports whether the call is a repetition.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
+	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
+	Take(context.Context, *TakeRequest) (*TakeResponse, error)
+	// Renew extends a claim by the TTL in its receipt.
+	Renew(context.Context, *RenewRequest) (*RenewResponse, error)
+	// Release ends an attempt that has not finished its job.
+	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
 	mustEmbedUnimplementedQueuesServer()
 }
 
@@ -85,11 +155,23 @@ type QueuesServer interface {
 // pointer dereference when methods are called.
 type UnimplementedQueuesServer struct{}
 
+func (UnimplementedQueuesServer) Enqueue(context.Context, *PutRequest) (*PutResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Enqueue not implemented")
+}
 func (UnimplementedQueuesServer) Put(context.Context, *PutRequest) (*PutResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Put not implemented")
 }
 func (UnimplementedQueuesServer) Claim(context.Context, *ClaimRequest) (*ClaimResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Claim not implemented")
+}
+func (UnimplementedQueuesServer) Take(context.Context, *TakeRequest) (*TakeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Take not implemented")
+}
+func (UnimplementedQueuesServer) Renew(context.Context, *RenewRequest) (*RenewResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Renew not implemented")
+}
+func (UnimplementedQueuesServer) Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Release not implemented")
 }
 func (UnimplementedQueuesServer) mustEmbedUnimplementedQueuesServer() {}
 func (UnimplementedQueuesServer) testEmbeddedByValue()                {}
@@ -110,6 +192,24 @@ func RegisterQueuesServer(s grpc.ServiceRegistrar, srv QueuesServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Queues_ServiceDesc, srv)
+}
+
+func _Queues_Enqueue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PutRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).Enqueue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_Enqueue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).Enqueue(ctx, req.(*PutRequest))
+	}
+	return interceptor(ctx, in, info, handler)
 }
 
 func _Queues_Put_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -148,6 +248,60 @@ func _Queues_Claim_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Queues_Take_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TakeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).Take(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_Take_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).Take(ctx, req.(*TakeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_Renew_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).Renew(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_Renew_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).Renew(ctx, req.(*RenewRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_Release_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).Release(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_Release_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).Release(ctx, req.(*ReleaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Queues_ServiceDesc is the grpc.ServiceDesc for Queues service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -156,12 +310,28 @@ var Queues_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*QueuesServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
+			MethodName: "Enqueue",
+			Handler:    _Queues_Enqueue_Handler,
+		},
+		{
 			MethodName: "Put",
 			Handler:    _Queues_Put_Handler,
 		},
 		{
 			MethodName: "Claim",
 			Handler:    _Queues_Claim_Handler,
+		},
+		{
+			MethodName: "Take",
+			Handler:    _Queues_Take_Handler,
+		},
+		{
+			MethodName: "Renew",
+			Handler:    _Queues_Renew_Handler,
+		},
+		{
+			MethodName: "Release",
+			Handler:    _Queues_Release_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -25,6 +25,10 @@ const (
 	// Executed or Repeated.
 	ResultHeader = "kvorum-idempotency"
 
+	// RepetitionHeader marks a call that may follow an attempt whose response was lost. Only a call that would otherwise wait
+	// before it writes needs it.
+	RepetitionHeader = "kvorum-repetition"
+
 	// ConfirmHeader makes a health check wait until a quorum has confirmed the member's leader. Clients send it before a
 	// write that takes no ID. etcd and earlier versions ignore it.
 	ConfirmHeader = "kvorum-confirm"

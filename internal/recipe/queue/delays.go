@@ -2,20 +2,21 @@ package queue
 
 import (
 	"context"
-	"math"
 	"slices"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
-// A delay ends when its lease expires, which needs no wall clock. But a lease starts again after an outage. So the key of a
-// delay also holds the time at which its job is due, and a member deletes the delays that it finds at its start once they are
-// overdue. It cannot revoke their leases instead, which claims and idempotency keys share.
+// A delay ends when its lease expires, which needs no wall clock. But a lease may start again after an election, an outage, a restore or
+// a cutover. So the key of a delay also holds the time at which its job is due. After each such event, the leader deletes the delays
+// that it finds once they are overdue. It cannot revoke their leases instead, which claims and idempotency keys share.
 
 const (
 	// clockMargin allows for the difference between the clocks of members. It also lets an undisturbed lease expire first.
@@ -25,12 +26,12 @@ const (
 	delayPage    = 1000
 )
 
-// delayValue returns the value of the key of a delay that begins now. It is empty at a proxy, whose clock nobody monitors.
-func (m *Module) delayValue(delay time.Duration) []byte {
-	if m.host.HasKeys == nil {
-		return nil
+// dueTime returns the end of a delay in milliseconds since 1970. It is 0 at a proxy, whose clock is not monitored.
+func (m *Module) dueTime(began time.Time, delay time.Duration) int64 {
+	if m.member == nil {
+		return 0
 	}
-	return now().Add(delay).AppendFormat(nil, time.RFC3339Nano)
+	return began.Add(delay).UnixMilli()
 }
 
 // storedDelay is a key below delays/.
@@ -40,11 +41,24 @@ type storedDelay struct {
 	overdue  time.Time
 }
 
-// endInterruptedDelays returns when all delays from before the start of this member have ended.
-func (m *Module) endInterruptedDelays(ctx context.Context) {
-	if m.host.HasKeys == nil {
-		return
+// superviseDelays runs endInterruptedDelays in each epoch of leases in which this member leads, until ctx ends.
+func (m *Module) superviseDelays(ctx context.Context) {
+	for m.member != nil && ctx.Err() == nil {
+		epoch := m.member.LeaseEpoch()
+		during, end := context.WithCancel(ctx)
+		var ending sync.WaitGroup
+		if epoch != (LeaseEpoch{}) {
+			ending.Go(func() { m.endInterruptedDelays(during) })
+		}
+		for pause.For(ctx, time.Second) && m.member.LeaseEpoch() == epoch {
+		}
+		end()
+		ending.Wait()
 	}
+}
+
+// endInterruptedDelays returns when all delays that exist now have ended.
+func (m *Module) endInterruptedDelays(ctx context.Context) {
 	for !m.host.HasKeys(Prefix) { // the member may still be replaying its log
 		if !pause.For(ctx, time.Second) {
 			return
@@ -76,12 +90,11 @@ type delayScan struct {
 
 // read returns the delays that are overdue before a time, in that order, and whether there are others.
 func (s *delayScan) read(ctx context.Context, before time.Time) (soon []storedDelay, hasLater bool, _ error) {
-	names, _, err := findNames(ctx, s.store, math.MaxInt32-1)
-	if err != nil {
-		return nil, false, err
-	}
-	for _, name := range names {
-		page := kv.Prefix(keysOf(name).folder(delays))
+	for name, err := range names(ctx, s.store, kv.Prefix(Prefix)) {
+		if err != nil {
+			return nil, false, err
+		}
+		page := kv.Prefix(keysOf(name).Folder(queueplan.Delays))
 		page.Limit = delayPage
 		for more := true; more; {
 			r, err := s.store.KV.Range(ctx, page)

@@ -2,93 +2,143 @@ package queue
 
 import (
 	"cmp"
-	"crypto/rand"
+	"context"
+	"net/http"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
-// generatedKeyTTL outlasts the repetitions of a proxy and those of a member.
-const generatedKeyTTL = 3 * callTimeout
+// KeyTTLDefault is how long an idempotency key is remembered by default.
+const KeyTTLDefault = 10 * time.Minute
 
-// raceTime is how long a host competes for a queue, if it avoids keys, before it gives a job one.
-const raceTime = time.Second
-
-// enqueue adds the job of an HTTP request.
-//
-// A host that passes a job on must be able to repeat it when the receiver fails, so the job needs a key. But a key counts against
-// quotas. A host therefore tries once to add a job without a key itself, and gives it one only if another host was faster. If it
-// avoids keys, it does so only if the job would otherwise starve.
-func (q *queue) enqueue(r *coord.Request, p Put) (Added, error) {
-	if p.Key != "" || r.Header.Get(requestid.Header) != "" {
-		return q.submit(r, p)
-	}
-	if q.module.standing().Leads {
-		return q.module.Put(r.Context(), callerOf(r), q.name, p)
-	}
-	for began := time.Now(); ; {
-		added, err := q.put(&putCall{call: newCall(r.Context(), callerOf(r)), Put: p, yields: true})
-		if err != errOutrun {
-			return added, err
-		}
-		if !q.avoidsKeys() || time.Since(began) >= raceTime {
-			break
-		}
-	}
-	p.Key, p.KeyTTL = rand.Text(), generatedKeyTTL
-	added, err := q.submit(r, p)
-	return Added{ID: added.ID}, err // only this request can have used the key
+// Put is a job to add. The zero value is valid.
+type Put struct {
+	Body      []byte
+	Delay     time.Duration
+	Attempts  int           // default AttemptsDefault
+	LengthMax int64         // default LengthMax
+	Key       string        // idempotency key: a second put with it adds nothing
+	KeyTTL    time.Duration // default KeyTTLDefault
 }
 
-// avoidsKeys reports whether a generated key would do more harm than another race. Under a quota, the keys of a busy queue could leave
-// no room for its jobs. At a store without the service, a job with a key races too.
-func (q *queue) avoidsKeys() bool {
-	if member := q.module.member; member != nil {
-		return member.HasQuota(q.folder(ids))
+func (p Put) encode() *queuepb.Job {
+	return &queuepb.Job{
+		Body: p.Body, Delay: int64(p.Delay), Attempts: int64(cmp.Or(p.Attempts, AttemptsDefault)), LengthMax: cmp.Or(p.LengthMax, LengthMax),
+		Key: []byte(p.Key), KeyTtl: int64(cmp.Or(p.KeyTTL, KeyTTLDefault)),
 	}
-	return q.keysHarm.Load()
 }
 
-// submit has a member add a job. If the store lacks that service, this host takes the same steps.
-func (q *queue) submit(r *coord.Request, p Put) (Added, error) {
-	id := r.Header.Get(requestid.Header)
-	marker := &queuepb.Marker{
-		Id: requestid.FromHTTP(id), Position: requestid.FromHTTP(r.Header.Get(requestid.PositionHeader)), Digest: digestOf(id, p),
-	}
-	var header metadata.MD
-	request := &queuepb.PutRequest{Queue: q.name, Job: encodePut(p), Digest: marker.Digest}
-	response, err := queuepb.NewQueuesClient(r.Store.Conn).Put(withID(r.Context(), marker), request, grpc.Header(&header))
-	added, result := Added{ID: response.GetId(), Duplicate: response.GetDuplicate()}, cmp.Or(header[requestid.ResultHeader]...)
+// Added is the result of a put.
+type Added struct {
+	ID        int64 `json:"id"`
+	Duplicate bool  `json:"duplicate"` // an earlier put with the same key has added the job
+}
+
+// RequestID makes the attempts of a request take effect once; see package requestid. Both fields are optional.
+type RequestID struct{ Text, Position string }
+
+// attach returns the context of a call that has the ID.
+func (id RequestID) attach(ctx context.Context) context.Context {
 	switch {
-	case lacksService(err):
-		q.keysHarm.Store(true)
-		added, result, err = q.putOnce(r.Context(), callerOf(r), p, marker)
-	case err != nil:
-	case response.Rejection != nil:
-		err = decodeFailure(response.Rejection)
-	default:
-		q.keysHarm.Store(response.HasQuota)
+	case id.Text == "":
+		return ctx
+	case id.Position == "":
+		return metadata.AppendToOutgoingContext(ctx, requestid.Header, id.Text)
 	}
-	if result != "" {
-		r.Writer.Header().Set(requestid.ResultHeader, result)
+	return metadata.AppendToOutgoingContext(ctx, requestid.Header, id.Text, requestid.PositionHeader, id.Position)
+}
+
+// Enqueue has a member add a job. See LacksService for the error of a store that cannot.
+func Enqueue(ctx context.Context, s coord.Store, name string, p Put, id RequestID, o ...grpc.CallOption) (Added, error) {
+	r, err := queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), &queuepb.PutRequest{Queue: name, Job: p.encode()}, o...)
+	if f := r.GetRejection(); f != nil {
+		err = &coord.Error{Status: int(f.HttpStatus), Message: f.Message, Exceeded: f.Exceeded}
+	}
+	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
+}
+
+// Put appends a job to a queue.
+func (m *Module) Put(ctx context.Context, c Caller, name string, p Put) (Added, error) {
+	added, _, err := m.queue(name).enqueue(ctx, c, p, RequestID{})
+	return added, err
+}
+
+// enqueue appends a job. It also returns the value of requestid.ResultHeader, if there is one.
+func (q *queue) enqueue(ctx context.Context, c Caller, p Put, id RequestID) (_ Added, result string, _ error) {
+	var header metadata.MD
+	added, err := Enqueue(ctx, c.Store, q.name, p, id, grpc.Header(&header))
+	if LacksService(err) {
+		return q.putOnce(ctx, c, p, id)
+	}
+	if p.Key == "" && id.Text == "" {
+		added.Duplicate = false // a proxy has repeated its own call
+	}
+	return added, cmp.Or(header[requestid.ResultHeader]...), err
+}
+
+// add turns a job into a command, and has it executed by the state machine or by this host. hasID says that the execution recognizes a
+// repetition of the request.
+func (q *queue) add(
+	ctx context.Context, c Caller, job *queuepb.Job, hasID bool,
+	execute func(context.Context, Caller, *queuepb.EnqueueCommand) (*queuepb.PutResponse, error),
+) (added *queuepb.PutResponse, _ error) {
+	rejection := q.module.space.check(ctx, c.Store)
+	if rejection == nil {
+		rejection = q.producerLeases.retry(func() error {
+			command, err := q.enqueueCommand(ctx, c, job)
+			if err == nil {
+				added, err = execute(ctx, c, command)
+			}
+			return err
+		})
+		if coord.Is(rejection, queueplan.ErrFull) {
+			return nil, q.explainFull(ctx, c.Store, job.LengthMax)
+		}
+		if !coord.Is(rejection, fault.NoSpace) && !coord.Is(rejection, fault.LeaseQuota) {
+			return added, rejection
+		}
+	}
+	if len(job.Key) == 0 && !hasID {
+		return nil, rejection
+	}
+
+	// A duplicate or a repetition needs no space.
+	added, err := execute(ctx, c, &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: &queuepb.Job{Key: job.Key}, OnlyKnown: true})
+	if coord.Is(err, queueplan.ErrUnknown) {
+		return nil, rejection
 	}
 	return added, err
 }
 
-func encodePut(p Put) *queuepb.Job {
-	return &queuepb.Job{
-		Body: p.Body, Delay: int64(p.Delay), Attempts: int64(p.Attempts), LengthMax: p.LengthMax, Key: []byte(p.Key), KeyTtl: int64(p.KeyTTL),
+func (q *queue) enqueueCommand(ctx context.Context, c Caller, job *queuepb.Job) (_ *queuepb.EnqueueCommand, err error) {
+	began := time.Now()
+	command := &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job, Time: began.UnixMilli()}
+	if delay := time.Duration(job.Delay); delay > 0 {
+		command.Due = q.module.dueTime(began, delay)
+		command.DelayLease, err = q.producerLeases.get(ctx, c, began, delay)
 	}
+	if len(job.Key) > 0 && err == nil {
+		command.KeyLease, err = q.producerLeases.get(ctx, c, began, time.Duration(job.KeyTtl))
+	}
+	return command, err
 }
 
-func decodePut(j *queuepb.Job) Put {
-	return Put{
-		Body: j.GetBody(), Delay: time.Duration(j.GetDelay()), Attempts: int(j.GetAttempts()), LengthMax: j.GetLengthMax(),
-		Key: string(j.GetKey()), KeyTTL: time.Duration(j.GetKeyTtl()),
+// explainFull returns the error of a job that has found the queue at its limit.
+func (q *queue) explainFull(ctx context.Context, s coord.Store, limit int64) error {
+	counts, err := readerOf(ctx, s)(q.Count(queueplan.Jobs), q.Count(queueplan.Dead))
+	if err != nil {
+		return err
 	}
+	full := coord.Errorf(http.StatusTooManyRequests, "the queue %q is full: it has %d jobs, of which %d are dead, "+
+		"and its limit is %d; add workers, or discard dead jobs", q.name, max(limit, counts[0].Count+counts[1].Count), counts[1].Count, limit)
+	full.Exceeded = "queue-length"
+	return full
 }

@@ -4,14 +4,15 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
@@ -20,60 +21,109 @@ import (
 // revocation for each job. A lease is granted for a second more than needed, and handed out during that second.
 // A claim is extended by moving it to a newer lease.
 type leases struct {
+	queue *queue
 	class quotaclass.Class
 
-	mu    longlock.Mutex
+	mu    sync.Mutex
 	byTTL map[int64]*sharedLease
 }
 
-func newLeases(class quotaclass.Class) *leases {
-	return &leases{class: class, byTTL: map[int64]*sharedLease{}}
+func newLeases(q *queue, class quotaclass.Class) *leases {
+	return &leases{queue: q, class: class, byTTL: map[int64]*sharedLease{}}
 }
 
 type sharedLease struct {
-	id        int64
 	requested time.Time
-	keys      int
+	requester string // Caller.Key
+	keys      int    // protected by leases.mu
+
+	granted chan struct{} // closed when the grant has ended
+	id      int64         // 0 if it has failed
 }
 
-// leaseKeysMax bounds the cost of a put, for which the store checks the user's rights on all keys of the lease.
+// leaseKeysMax bounds the cost of a put, for which etcd checks the user's rights on all keys of the lease.
 const leaseKeysMax = 256
+
+// foreignGrantWait is how long a caller waits for the grant of another one, which may be queued behind that user's other writes.
+const foreignGrantWait = 250 * time.Millisecond
 
 // spentLeasesMax is the number of TTLs for which the last lease is remembered after its second.
 const spentLeasesMax = 64
 
 // get returns a lease that lasts for at least ttl, counted from a time that is not in the future.
-func (l *leases) get(ctx context.Context, s coord.Store, began time.Time, ttl time.Duration) (int64, error) {
+func (l *leases) get(ctx context.Context, c Caller, began time.Time, ttl time.Duration) (int64, error) {
 	seconds := kv.Seconds(ttl)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	spent := func(_ int64, s *sharedLease) bool {
+	isSpent := func(_ int64, s *sharedLease) bool {
 		return began.Sub(s.requested) >= time.Second || s.keys >= leaseKeysMax
 	}
-	shared := l.byTTL[seconds]
-	if shared == nil || spent(seconds, shared) {
-		requested := time.Now()
-		id, err := l.grant(ctx, s, seconds+1)
-		if coord.Is(err, fault.LeaseQuota) && l.class == quotaclass.WorkerLease && shared != nil {
-			// Workers must go on, even with long TTLs. The price is that the other keys of the lease last longer.
-			if renewed, _ := kv.KeepAlive(ctx, s, shared.id); renewed > 0 {
-				id, err = shared.id, nil
+	var overdue <-chan time.Time
+	for waitsForOthers := true; ; {
+		l.mu.Lock()
+		shared := l.byTTL[seconds]
+		if shared == nil || isSpent(seconds, shared) || !shared.isUsable(waitsForOthers || shared.requester == c.Key) {
+			if len(l.byTTL) >= spentLeasesMax {
+				maps.DeleteFunc(l.byTTL, isSpent)
 			}
+			own := &sharedLease{requested: time.Now(), requester: c.Key, keys: 1, granted: make(chan struct{})}
+			l.byTTL[seconds] = own
+			l.mu.Unlock()
+			return l.fill(ctx, c.Store, own, shared, seconds)
 		}
-		if err != nil {
-			return 0, err
+		shared.keys++
+		l.mu.Unlock()
+
+		if overdue == nil && !shared.isUsable(false) {
+			overdue = time.After(foreignGrantWait)
 		}
-		if len(l.byTTL) >= spentLeasesMax {
-			maps.DeleteFunc(l.byTTL, spent)
+		select {
+		case <-shared.granted:
+			if shared.id != 0 {
+				return shared.id, nil
+			}
+		case <-overdue:
+			waitsForOthers = false
+		case <-ctx.Done():
+			return 0, ctx.Err()
 		}
-		shared = &sharedLease{id: id, requested: requested}
-		l.byTTL[seconds] = shared
 	}
-	shared.keys++
-	return shared.id, nil
+}
+
+// isUsable reports whether the lease exists. While it is being granted, the result is the argument.
+func (s *sharedLease) isUsable(ifPending bool) bool {
+	select {
+	case <-s.granted:
+		return s.id != 0
+	default:
+		return ifPending
+	}
+}
+
+// fill grants a lease that replaces previous, which may be nil.
+func (l *leases) fill(ctx context.Context, s coord.Store, own, previous *sharedLease, seconds int64) (int64, error) {
+	id, err := l.grant(ctx, s, seconds+1)
+	if coord.Is(err, fault.LeaseQuota) && l.class == quotaclass.WorkerLease && previous != nil && previous.isUsable(false) {
+		// Workers must continue, even with long TTLs. The price is that the other keys of the lease last longer.
+		if renewed, _ := kv.KeepAlive(ctx, s, previous.id); renewed > 0 {
+			id, err = previous.id, nil
+		}
+	}
+	if err != nil && previous != nil {
+		l.mu.Lock()
+		if l.byTTL[seconds] == own {
+			l.byTTL[seconds] = previous
+		}
+		l.mu.Unlock()
+	}
+	own.id = id
+	close(own.granted)
+	return id, err
 }
 
 func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64, error) {
+	// Any user may grant a lease, but one without permissions on the queue must not own the lease of its keys.
+	if err := l.queue.checkReader(ctx, s); err != nil {
+		return 0, err
+	}
 	for {
 		r, err := s.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.class.LeaseID(rand.Int64()), TTL: seconds})
 		if !coord.Is(err, rpctypes.ErrLeaseExist) {
@@ -82,28 +132,14 @@ func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64
 	}
 }
 
-// commit executes the transaction that build returns. It builds it again if a lease has been revoked meanwhile.
-// The TTLs count from began.
-func (l *leases) commit(
-	ctx context.Context, s coord.Store, began time.Time, build func(lease func(ttl time.Duration) int64) *pb.TxnRequest,
-) (*pb.TxnResponse, error) {
-	for again := false; ; again = true {
-		var failed error
-		txn := build(func(ttl time.Duration) (id int64) {
-			if failed == nil {
-				id, failed = l.get(ctx, s, began, ttl)
-			}
-			return id
-		})
-		if failed != nil {
-			return nil, failed
-		}
-		r, err := s.KV.Txn(ctx, txn)
-		if again || !coord.Is(err, rpctypes.ErrLeaseNotFound) {
-			return r, err
-		}
-		l.mu.Lock()
-		clear(l.byTTL)
-		l.mu.Unlock()
+// retry calls write, and calls it again with new leases if one that it has got was revoked meanwhile.
+func (l *leases) retry(write func() error) error {
+	err := write()
+	if !coord.Is(err, rpctypes.ErrLeaseNotFound) && !coord.Is(err, queueplan.ErrLeaseGone) {
+		return err
 	}
+	l.mu.Lock()
+	clear(l.byTTL)
+	l.mu.Unlock()
+	return write()
 }

@@ -2,22 +2,11 @@ package queue
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
 )
-
-// Caller is the identity with which a request uses the store.
-type Caller struct {
-	Store coord.Store
-	Key   string // equal for equal credentials
-
-	identity *queuepb.Caller // set if a member has authenticated the caller, which it needs to forward a request
-}
 
 // call is a request that waits in a line.
 type call struct {
@@ -25,9 +14,6 @@ type call struct {
 	ctx  context.Context
 	done chan struct{}
 	err  error // this and the results are set before done is closed
-
-	stays bool        // it must not be forwarded, or not again
-	valid func() bool // if not nil, a write must be based on a read after which this was true; see forward.go
 }
 
 func newCall(ctx context.Context, c Caller) call {
@@ -41,8 +27,6 @@ func (c *call) abandoned() bool {
 	deadline, limited := c.ctx.Deadline()
 	return c.ctx.Err() != nil || (limited && time.Now().After(deadline))
 }
-
-func (c *call) isOutdated() bool { return c.valid != nil && !c.valid() }
 
 // wait returns the error of the call once it is finished.
 func (c *call) wait() error {
@@ -70,9 +54,8 @@ func (c *call) finish(err error) {
 
 type request interface{ header() *call }
 
-// A line combines the concurrent requests of one kind for one queue. One goroutine serves them in rounds, and
-// exists only while there are any. So the requests of a host do not compete for the same keys, and the more of
-// them there are, the more share a transaction.
+// A line combines the concurrent requests of one kind for one queue. One goroutine serves them in rounds, and exists only while there
+// are any. So the more of them there are, the more share a read or a transaction.
 type line[R request] struct {
 	// round serves some of the requests, and returns the others. It may wait, but must return when ctx ends:
 	// that happens when the next request arrives.
@@ -89,22 +72,25 @@ type line[R request] struct {
 	}
 }
 
-// do adds a request to the line, and waits for its result.
-func (l *line[R]) do(m *Module, r R) error {
-	l.add(m, r)
-	return r.header().wait()
-}
-
-// add appends requests to the line.
-func (l *line[R]) add(m *Module, requests ...R) {
+// add appends a request to the line.
+func (l *line[R]) add(m *Module, r R) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.mu.running && !m.start(func() { l.serve(m.ctx) }) {
-		finishAll(requests, errStopping)
+		r.header().finish(errStopping)
 		return
 	}
 	l.mu.running = true
-	l.mu.arrived = append(l.mu.arrived, requests...)
+	l.mu.arrived = append(l.mu.arrived, r)
+	if l.mu.wake != nil {
+		l.mu.wake()
+	}
+}
+
+// wake ends the wait of the current round.
+func (l *line[R]) wake() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.mu.wake != nil {
 		l.mu.wake()
 	}
@@ -144,11 +130,6 @@ func finishAll[R request](requests []R, err error) []R {
 	return nil
 }
 
-// unfinished removes the requests that have their result.
-func unfinished[R request](requests []R) []R {
-	return slices.DeleteFunc(requests, func(r R) bool { return r.header().isFinished() })
-}
-
 // finishCaller gives an error to the requests that have the credentials of the first, and returns the others. A transient error
 // concerns all, since another member may be able to serve them.
 func finishCaller[R request](requests []R, err error) []R {
@@ -169,21 +150,4 @@ func split[R any](requests []R, choose func(R) bool) (chosen, others []R) {
 		}
 	}
 	return chosen, others
-}
-
-// byCaller calls serve for each group of requests with the same credentials, concurrently.
-func byCaller[R request](requests []R, serve func(coord.Store, []R)) {
-	groups := map[string][]R{}
-	for _, r := range requests {
-		groups[r.header().Key] = append(groups[r.header().Key], r)
-	}
-	var calls sync.WaitGroup
-	for _, group := range groups {
-		if len(groups) == 1 {
-			serve(group[0].header().Store, group)
-		} else {
-			calls.Go(func() { serve(group[0].header().Store, group) })
-		}
-	}
-	calls.Wait()
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
@@ -24,11 +25,10 @@ var errStopping = coord.Errorf(http.StatusServiceUnavailable, "the server is shu
 type Module struct {
 	// Immutable after NewModule.
 	host   coord.Host
-	ctx    context.Context // ends with Run
+	ctx    context.Context // ends with the context of Run. Waits end then, but writes in progress finish
 	cancel context.CancelFunc
 
 	member Member // nil at a proxy; immutable after RunAt
-	uplink uplink
 
 	lines   sync.WaitGroup
 	space   space
@@ -36,39 +36,33 @@ type Module struct {
 
 	mu struct {
 		sync.Mutex
-		queues map[keys]*queue
+		queues map[queueplan.Keys]*queue
 	}
 }
 
 // queue is what a host remembers of a queue. Dropping it is harmless, even while it is in use.
 type queue struct {
-	keys
-	name      string
-	namespace string // that of the proxy through which a member is asked; it precedes keys
-	module    *Module
-	reader    atomic.Pointer[string] // the last caller whose permission was checked
-	keysHarm  atomic.Bool            // according to the last response of a member; see avoidsKeys
+	queueplan.Keys
+	name   string
+	module *Module
 
 	producerLeases, workerLeases *leases
 
-	puts        line[*putCall]
-	takes       line[*takeCall]
-	assignments line[*assignCall]
-	acks        line[*ackCall]
+	waiting waitingRoom
+	race    race
+}
 
-	// Owned by the goroutine of takes.
-	changes *changes // nil unless workers have waited
-
-	// Owned by the goroutine of assignments.
-	cursor int64
-	misses int
+// Caller is the identity with which a request uses the store.
+type Caller struct {
+	Store coord.Store
+	Key   string // equal for equal credentials
 }
 
 // NewModule registers the metrics with the host. The caller must call Run.
 func NewModule(host coord.Host) *Module {
 	m := &Module{host: host}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.mu.queues = map[keys]*queue{}
+	m.mu.queues = map[queueplan.Keys]*queue{}
 	m.listing.Store(&Listing{})
 	host.Metrics.GaugesFunc("kvorum_queue_jobs", "Jobs in a queue, by state.", func(yield func(float64, ...string)) {
 		for _, q := range m.listing.Load().Queues {
@@ -95,7 +89,7 @@ func NewModule(host coord.Host) *Module {
 func (m *Module) Run(ctx context.Context) {
 	var ending sync.WaitGroup
 	defer ending.Wait()
-	ending.Go(func() { m.endInterruptedDelays(ctx) })
+	ending.Go(func() { m.superviseDelays(ctx) })
 	var warned time.Time
 	list := func(ctx context.Context) (Listing, error) { return List(ctx, m.host.Store, metricQueuesMax) }
 	kv.Poll(ctx, m.host, Prefix, list, func(l Listing) {
@@ -125,8 +119,9 @@ func (m *Module) start(serve func()) bool {
 
 func (m *Module) queue(name string) *queue { return m.queueIn("", name) }
 
+// queueIn returns a queue in the namespace of the proxy that has sent a request.
 func (m *Module) queueIn(namespace, name string) *queue {
-	prefix := keys(namespace) + keysOf(name)
+	prefix := queueplan.Keys(namespace) + keysOf(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.mu.queues[prefix]
@@ -134,10 +129,10 @@ func (m *Module) queueIn(namespace, name string) *queue {
 		if len(m.mu.queues) >= cachedQueuesMax {
 			clear(m.mu.queues)
 		}
-		q = &queue{keys: prefix, name: name, namespace: namespace, module: m}
-		q.producerLeases, q.workerLeases = newLeases(quotaclass.ProducerLease), newLeases(quotaclass.WorkerLease)
-		q.puts.round, q.takes.round, q.acks.round = q.putRound, q.takeRound, q.ackRound
-		q.assignments.round, q.takes.idle = q.assignRound, q.stopWatching
+		q = &queue{Keys: prefix, name: name, module: m}
+		q.producerLeases, q.workerLeases = newLeases(q, quotaclass.ProducerLease), newLeases(q, quotaclass.WorkerLease)
+		q.waiting.line.round, q.waiting.line.idle = q.turnRound, q.waiting.stopWatching
+		q.race.enqueues.round, q.race.claims.round = q.enqueueRound, q.claimRound
 		m.mu.queues[prefix] = q
 	}
 	return q

@@ -11,14 +11,12 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
-func TestAcknowledge_SucceedsOnceWithinOneTransaction(t *testing.T) {
+func TestAcknowledge_SucceedsOnce(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		c.put(Put{})
-		receipt := c.take(Take{}, 1).Receipt
-		calls := []*ackCall{{newCall(t.Context(), c.caller), receipt}, {newCall(t.Context(), c.caller), receipt}}
-		c.module.queue(name).ackRound(t.Context(), calls)
-		if calls[0].err != nil || calls[1].err != ErrClaimGone {
-			t.Errorf("%v, then %v", calls[0].err, calls[1].err)
+		claim := c.take(Take{}, 1)
+		if first, second := c.acknowledge(claim), c.acknowledge(claim); first != nil || second != ErrClaimGone {
+			t.Errorf("%v, then %v", first, second)
 		}
 	})
 }
@@ -98,7 +96,7 @@ func TestLeases_AreSharedForASecondAndALimitedNumberOfKeys(t *testing.T) {
 		want := func(leases, keys int, ttl time.Duration) {
 			t.Helper()
 			for range keys {
-				_, err := l.get(t.Context(), c.store.Store, time.Now(), ttl)
+				_, err := l.get(t.Context(), c.caller, time.Now(), ttl)
 				c.check(err)
 			}
 			if got := c.store.Leases(); got != leases {

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -17,14 +18,15 @@ const All = 0
 func Retry(ctx context.Context, s coord.Store, name string, id int64) (int64, error) {
 	k := keysOf(name)
 	return changeDead(ctx, s, name, id, func(j Job) kv.Op {
-		j.Attempts = 0
-		return kv.Put(k.of(jobs, j.ID), j.encode(), 0)
+		record := queueplan.ParseRecord(j.stored.Value)
+		record.Attempts = 0
+		return kv.Put(k.Of(queueplan.Jobs, j.ID), record.Encode(), 0)
 	})
 }
 
 // Discard deletes dead jobs, and returns their number.
 func Discard(ctx context.Context, s coord.Store, name string, id int64) (int64, error) {
-	return changeDead(ctx, s, name, id, func(j Job) kv.Op { return kv.Delete(keysOf(name).of(body, j.ID)) })
+	return changeDead(ctx, s, name, id, func(j Job) kv.Op { return kv.Delete(keysOf(name).Of(queueplan.Body, j.ID)) })
 }
 
 // changeDead deletes the keys of dead jobs, each together with another operation.
@@ -33,14 +35,14 @@ func changeDead(
 ) (changed int64, _ error) {
 	k := keysOf(name)
 	for after := max(0, id-1); ; {
-		p, err := k.page(ctx, s, dead, after)
+		p, err := readPage(ctx, s, k, queueplan.Dead, after)
 		if err != nil {
 			return changed, err
 		}
 		txn := &pb.TxnRequest{}
 		for _, j := range p.Jobs {
-			if key := k.of(dead, j.ID); id == All || j.ID == id {
-				txn.Success = append(txn.Success, kv.Nested(kv.If(kv.Modified(key, j.modified), kv.Delete(key), with(j))))
+			if key := k.Of(queueplan.Dead, j.ID); id == All || j.ID == id {
+				txn.Success = append(txn.Success, kv.Nested(kv.If(kv.Modified(key, j.stored.ModRevision), kv.Delete(key), with(j))))
 			}
 		}
 		written, err := s.KV.Txn(ctx, txn)
@@ -63,7 +65,7 @@ func Delete(ctx context.Context, s coord.Store, name string) (int64, error) {
 	k := keysOf(name)
 	all := &pb.DeleteRangeRequest{Key: []byte(k), RangeEnd: []byte(coord.PrefixEnd(string(k)))}
 	r, err := s.KV.Txn(ctx, &pb.TxnRequest{
-		Success: []kv.Op{k.count(body), {Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}},
+		Success: []kv.Op{opOf(k.Count(queueplan.Body)), {Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}},
 	})
 	if err != nil {
 		return 0, err

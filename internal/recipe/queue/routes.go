@@ -5,12 +5,15 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -86,12 +89,16 @@ func (m *Module) Routes() []coord.Route {
 				name, coord.Duration("ttl", "TTL of the claim; default 30 s."), coord.Wait,
 				coord.Text("worker", "Describes the client."),
 			},
+			RequestHeaders: []coord.Parameter{
+				coord.Text("Idempotency-Key", "Unique text. A repetition with it gets the same claim, unless that has ended."),
+			},
 			Serve: named(m.serveTake), Needs: writes, Returns: []byte{},
 			Headers: []coord.Parameter{
 				coord.Text(HeaderReceipt, "Identifies the claim."),
 				coord.Integer(HeaderJob, "ID of the job."),
 				coord.Integer(HeaderAttempt, "Counts from 1."),
 				coord.Integer(HeaderWaited, "The TTL began no earlier than this long after the request."),
+				coord.IdempotencyResult,
 			},
 			Statuses: map[int]string{200: "The job.", 204: "No job is waiting.", 429: "A quota is reached."},
 		},
@@ -111,7 +118,7 @@ func (m *Module) Routes() []coord.Route {
 		{
 			Pattern: "DELETE " + path + "/claims/{receipt}", Name: "acknowledge", Summary: "Acknowledge a job",
 			Parameters: []coord.Parameter{name, receipt},
-			Serve:      named(m.serveAcknowledge), Urgent: true, Needs: writes,
+			Serve:      named(serveAcknowledge), Urgent: true, Needs: writes,
 			Statuses: map[int]string{204: "The job is done.", 410: ended},
 		},
 		{
@@ -195,7 +202,11 @@ type Count struct {
 }
 
 func (m *Module) serveList(r *coord.Request) (any, error) {
-	return listVisible(r.Context(), m.host.Store, r.Store, ListMax)
+	user := r.Store.User
+	if user == r.Header.Get("Authorization") { // a token that does not name its user
+		user = ""
+	}
+	return listVisible(r.Context(), m.host.Store, r.Store, user, ListMax)
 }
 
 func serveGet(r *coord.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
@@ -205,23 +216,39 @@ func serveDelete(r *coord.Request, name string) (any, error) {
 	return Count{n}, err
 }
 
-func (m *Module) servePut(r *coord.Request, name string) (any, error) {
+// ParsePut returns a job without its bytes, from the parameters of its route.
+func ParsePut(parameters url.Values) (Put, error) {
+	r := coord.Request{Params: parameters}
 	delay, errDelay := r.Duration("delay", 0, 0, DelayMax)
 	attempts, errAttempts := r.Int("attempts", AttemptsDefault, 1, AttemptsMax)
 	length, errLength := r.Int("max_length", LengthMax, 1, LengthMax)
 	keyTTL, errKeyTTL := r.Duration("id_ttl", KeyTTLDefault, time.Second, DelayMax)
 	if err := cmp.Or(errDelay, errAttempts, errLength, errKeyTTL); err != nil {
+		return Put{}, err
+	}
+	p := Put{Delay: delay, Attempts: int(attempts), LengthMax: length, Key: parameters.Get("id"), KeyTTL: keyTTL}
+	if parameters.Has("id") && (p.Key == "" || len(p.Key) > textBytesMax) {
+		return Put{}, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
+	}
+	return p, nil
+}
+
+func requestIDOf(r *coord.Request) RequestID {
+	return RequestID{requestid.FromHTTP(r.Header.Get(requestid.Header)), requestid.FromHTTP(r.Header.Get(requestid.PositionHeader))}
+}
+
+func (m *Module) servePut(r *coord.Request, name string) (any, error) {
+	p, err := ParsePut(r.Params)
+	if err != nil {
 		return nil, err
 	}
-	p := Put{Delay: delay, Attempts: int(attempts), LengthMax: length, Key: r.Params.Get("id"), KeyTTL: keyTTL}
-	if r.Params.Has("id") && (p.Key == "" || len(p.Key) > textBytesMax) {
-		return nil, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
-	}
-	var err error
 	if p.Body, err = r.ReadBody(); err != nil {
 		return nil, err
 	}
-	added, err := m.queue(name).enqueue(r, p)
+	added, result, err := m.queue(name).enqueue(r.Context(), callerOf(r), p, requestIDOf(r))
+	if result != "" {
+		r.Writer.Header().Set(requestid.ResultHeader, result)
+	}
 	if err != nil || added.Duplicate {
 		return added, err
 	}
@@ -236,7 +263,11 @@ func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
 		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
-	t := Take{TTL: ttl, Wait: wait, Worker: clip(cmp.Or(r.Params.Get("worker"), host))}
+	t := Take{TTL: ttl, Wait: wait, Worker: clip(cmp.Or(r.Params.Get("worker"), host)), ID: requestIDOf(r).Text}
+	var err error
+	if t.IsRepetition, err = m.queue(name).hasClaimed(r.Context(), r.Store, t.ID); err != nil {
+		return nil, err
+	}
 	c, err := m.Take(r.Context(), callerOf(r), name, t)
 	if c == nil {
 		return nil, err
@@ -246,6 +277,9 @@ func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
 	h.Set(HeaderJob, strconv.FormatInt(c.ID, 10))
 	h.Set(HeaderAttempt, strconv.Itoa(c.Attempts))
 	h.Set(HeaderWaited, strconv.FormatInt(c.Began.Sub(began).Milliseconds(), 10))
+	if c.result != "" {
+		h.Set(requestid.ResultHeader, c.result)
+	}
 	h.Set("Content-Length", strconv.Itoa(len(c.Body)))
 	return coord.Response{Body: c.Body}, nil
 }
@@ -257,19 +291,19 @@ type renewed struct {
 
 func (m *Module) serveRenew(r *coord.Request, name string) (any, error) {
 	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
-	ttl, errTTL := r.Duration("ttl", receipt.TTL(), time.Second, TTLMax)
+	ttl, errTTL := r.Duration("ttl", TTLOf(receipt), time.Second, TTLMax)
 	if err := cmp.Or(errReceipt, errTTL); err != nil {
 		return nil, err
 	}
 	return renewed{TTL: kv.Seconds(ttl)}, m.Renew(r.Context(), callerOf(r), name, receipt, ttl)
 }
 
-func (m *Module) serveAcknowledge(r *coord.Request, name string) (any, error) {
+func serveAcknowledge(r *coord.Request, name string) (any, error) {
 	receipt, err := ParseReceipt(r.PathValue("receipt"))
 	if err != nil {
 		return nil, err
 	}
-	return nil, m.Acknowledge(r.Context(), callerOf(r), name, receipt)
+	return nil, Acknowledge(r.Context(), r.Store, name, receipt)
 }
 
 func (m *Module) serveRelease(r *coord.Request, name string) (any, error) {
@@ -285,7 +319,7 @@ func (m *Module) serveRelease(r *coord.Request, name string) (any, error) {
 
 // ParseID parses the ID of a job.
 func ParseID(text string) (int64, error) {
-	if id := number([]byte(text)); id != 0 {
+	if id := queueplan.Number(text); id != 0 {
 		return id, nil
 	}
 	return 0, coord.Invalid("id", "must be the number of a job")
@@ -302,7 +336,7 @@ func serveBody(r *coord.Request, name string) (any, error) {
 
 func servePage(read func(context.Context, coord.Store, string, int64) (Page, error)) serveFunc {
 	return func(r *coord.Request, name string) (any, error) {
-		after, err := r.Int("after", 0, 0, idEnd-1)
+		after, err := r.Int("after", 0, 0, queueplan.IDEnd-1)
 		if err != nil {
 			return nil, err
 		}

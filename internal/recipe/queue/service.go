@@ -4,100 +4,224 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strconv"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
-const (
-	claimsMax         = takeBytesMax / JobBytesMax // workers in one call
-	namespaceBytesMax = 4 << 10
-	digestBytes       = 32
-)
+const namespaceBytesMax = 4 << 10
 
-// Service is the gRPC service of a Module that runs at a member.
+// Member is the member at which a Module runs. Its methods with a context act for the client of that gRPC call, with its request ID.
+type Member interface {
+	// Plans reports whether the state machine executes the commands of queues.
+	Plans(context.Context) bool
+
+	// Enqueue and Claim propose a command. request is equal for the attempts of one request.
+	Enqueue(ctx context.Context, command *queuepb.EnqueueCommand, request []byte) (*queuepb.PutResponse, error)
+	Claim(context.Context, *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error)
+
+	// IsRepetition reports whether a Claim with the request ID has been executed.
+	IsRepetition(context.Context, *queuepb.ClaimCommand) bool
+
+	// HasQuota reports whether a key counts against the quota of a prefix.
+	HasQuota(key string) bool
+
+	LeaseEpoch() LeaseEpoch
+}
+
+// LeaseEpoch changes whenever the TTLs of leases may have started again. It is zero unless the member leads a cluster that accepts writes.
+type LeaseEpoch struct{ Term, Interruptions uint64 }
+
+// RunAt gives the module its member, before it runs or serves a request.
+func (m *Module) RunAt(member Member) { m.member = member }
+
+// Service is the gRPC service of a Module. A proxy serves only Take, and forwards the other methods.
 type Service struct {
 	queuepb.UnimplementedQueuesServer
 	Module *Module
+
+	// Identify returns the host's own gRPC services with the credentials of a call, and Caller.Key.
+	Identify func(context.Context) (coord.Store, string)
+
+	// UrgentFailed receives the errors of Renew and Release.
+	UrgentFailed func(error)
 }
 
-// lacksService reports whether a call has reached etcd, or a member or proxy before version 0.9.0.
-func lacksService(err error) bool { return status.Code(err) == codes.Unimplemented }
+// LacksService reports whether a call must do without the service, because it has reached etcd, an earlier version or an earlier format.
+func LacksService(err error) bool { return status.Code(err) == codes.Unimplemented }
 
-// Put implements queuepb.QueuesServer.
-func (s Service) Put(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
-	p := decodePut(r.Job)
-	q, caller, err := s.open(ctx, r.Namespace, r.Queue, cmp.Or(
-		checkRange("the size of the job", len(p.Body), 0, JobBytesMax), checkRange("delay", p.Delay, 0, DelayMax),
-		checkRange("attempts", p.Attempts, 1, AttemptsMax), checkRange("length_max", p.LengthMax, 1, LengthMax),
-		checkRange("the size of the key", len(p.Key), 0, textBytesMax), checkRange("key_ttl", p.KeyTTL, time.Second, DelayMax),
-		checkRange("the size of the digest", len(r.Digest), digestBytes, digestBytes),
-	))
+var (
+	errEarlierFormat = status.Error(codes.Unimplemented, "kvorum: this request needs data format 11")
+	errUnknownOption = status.Error(codes.Unimplemented, "kvorum: the request has an option that this version does not know: upgrade the server")
+)
+
+// Enqueue implements queuepb.QueuesServer.
+func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
+	job := cmp.Or(r.Job, new(queuepb.Job))
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r, job),
+		checkRange("the size of the job", len(job.Body), 0, JobBytesMax), checkRange("delay", time.Duration(job.Delay), 0, DelayMax),
+		checkRange("attempts", job.Attempts, 1, AttemptsMax), checkRange("length_max", job.LengthMax, 1, LengthMax),
+		checkRange("the size of the key", len(job.Key), 0, textBytesMax), checkRange("key_ttl", time.Duration(job.KeyTtl), time.Second, DelayMax))
 	if err != nil {
 		return nil, err
 	}
-	header := func(name string) string {
-		return requestid.FromHTTP(cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...))
+	if !s.Module.member.Plans(ctx) {
+		return nil, errEarlierFormat
 	}
-	id := header(requestid.Header)
-	marker := &queuepb.Marker{Id: id, Position: header(requestid.PositionHeader), Digest: r.Digest}
-	if id != "" && !requestid.Chosen(id) && p.Key != "" {
-		marker.Id = "job-" + id // putOnce must learn of a repetition, which the store reports only for a chosen ID
+	var request []byte
+	if headerOf(ctx, requestid.Header) != "" {
+		request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job}) // it has no text that could be invalid
+	}
+	propose := func(ctx context.Context, _ Caller, command *queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
+		return s.Module.member.Enqueue(ctx, command, request)
 	}
 
-	added, result, err := q.putOnce(ctx, caller, p, marker)
-	if result != "" && requestid.Chosen(id) {
-		_ = grpc.SetHeader(ctx, metadata.Pairs(requestid.ResultHeader, result)) // the client may have left
+	added, err := q.add(ctx, c, job, request != nil, propose)
+	if e, ok := errors.AsType[*coord.Error](err); ok {
+		return &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}}, nil
 	}
-	if errors.As(err, new(*coord.Error)) && err != errStopping {
-		return &queuepb.PutResponse{Rejection: encodeFailure(err)}, nil
+	if coord.Is(err, fault.RequestIDReused) {
+		// The first attempt may have been made in an earlier format. Only putOnce can continue it, or tell that it was another request.
+		return nil, errEarlierFormat
 	}
-	hasQuota := s.Module.member.HasQuota(q.folder(ids))
-	return &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate, HasQuota: hasQuota}, coord.StatusOf(err).Err()
+	return added, coord.StatusOf(err).Err()
+}
+
+// Put implements queuepb.QueuesServer.
+func (s Service) Put(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
+	added, err := s.Enqueue(ctx, r)
+	if err == nil {
+		added.HasQuota = s.Module.member.HasQuota(string(r.Namespace) + keysOf(r.Queue).Folder(queueplan.IDs))
+	}
+	return added, err
 }
 
 // Claim implements queuepb.QueuesServer.
 func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.ClaimResponse, error) {
-	invalid := checkRange("the number of workers", len(r.Workers), 1, claimsMax)
-	for _, w := range r.Workers {
-		invalid = cmp.Or(invalid, checkRange("ttl", time.Duration(w.Ttl), time.Second, TTLMax))
-		w.Name = clip(w.Name)
-	}
-	q, caller, err := s.open(ctx, r.Namespace, r.Queue, invalid)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkWorkers(r.Workers...))
 	if err != nil {
 		return nil, err
 	}
-	if err := q.checkReader(ctx, caller.Store); err != nil {
-		return nil, err
+	member := s.Module.member
+	if !member.Plans(ctx) {
+		return nil, errEarlierFormat
 	}
-	claimed, err := q.assign(ctx, caller, r.Workers)
-	return &queuepb.ClaimResponse{Claims: claimed}, coord.StatusOf(err).Err()
+	if len(r.Workers) == 0 {
+		return &queuepb.ClaimResponse{Repeated: member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)})}, nil
+	}
+	propose := func(ctx context.Context, _ Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+		return member.Claim(ctx, command)
+	}
+
+	response, err := q.assign(ctx, c, r.Workers, propose)
+	// A proxy of version 0.9.0 sends no request ID, and takes a missing claim for an empty queue.
+	for more := response; more.GetIncomplete() && headerOf(ctx, requestid.Header) == ""; {
+		more, _ = q.assign(ctx, c, r.Workers[len(response.Claims):], propose) // an error must not lose the claims so far
+		response.Claims, response.Incomplete = append(response.Claims, more.GetClaims()...), more == nil || more.Incomplete
+	}
+	return response, coord.StatusOf(err).Err()
 }
 
-// open returns the queue and the caller of a request. invalid is the error in its other fields, if any.
-func (s Service) open(ctx context.Context, namespace []byte, name string, invalid error) (*queue, Caller, error) {
-	if err := cmp.Or(invalid, CheckName(name), checkRange("the size of the namespace", len(namespace), 0, namespaceBytesMax)); err != nil {
+// Take implements queuepb.QueuesServer.
+func (s Service) Take(ctx context.Context, r *queuepb.TakeRequest) (*queuepb.TakeResponse, error) {
+	began, worker := time.Now(), cmp.Or(r.Worker, new(queuepb.Worker))
+	_, c, err := s.open(ctx, nil, r.Queue, checkKnown(r), checkWorkers(worker), checkRange("wait", time.Duration(r.Wait), 0, waitMax))
+	if err != nil {
+		return nil, err
+	}
+	t := Take{TTL: time.Duration(worker.Ttl), Wait: time.Duration(r.Wait), Worker: worker.Name, ID: headerOf(ctx, requestid.Header)}
+	t.IsRepetition = t.ID != "" && headerOf(ctx, requestid.RepetitionHeader) != ""
+	if deadline, ok := ctx.Deadline(); ok { // a call that has moved here has less time left
+		t.Wait = min(t.Wait, deadline.Sub(began)*3/4)
+	}
+	claim, err := s.Module.Take(ctx, c, r.Queue, t)
+	if claim == nil {
+		return new(queuepb.TakeResponse), coord.StatusOf(err).Err()
+	}
+	return &queuepb.TakeResponse{
+		Receipt: claim.Receipt.String(), Id: claim.ID, Attempt: int64(claim.Attempts), Body: claim.Body, Waited: int64(claim.Began.Sub(began)),
+	}, nil
+}
+
+// Renew implements queuepb.QueuesServer.
+func (s Service) Renew(ctx context.Context, r *queuepb.RenewRequest) (*queuepb.RenewResponse, error) {
+	receipt, invalid := ParseReceipt(r.Receipt)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid)
+	if err != nil {
+		return nil, err
+	}
+	gone, err := s.concludeUrgent(q.renew(ctx, urgent(c), receipt, TTLOf(receipt)))
+	return &queuepb.RenewResponse{Gone: gone}, err
+}
+
+// Release implements queuepb.QueuesServer.
+func (s Service) Release(ctx context.Context, r *queuepb.ReleaseRequest) (*queuepb.ReleaseResponse, error) {
+	how := Release{Delay: time.Duration(r.Delay), Error: clip(string(r.Error)), Interrupted: r.Interrupted}
+	receipt, invalid := ParseReceipt(r.Receipt)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid, checkRange("delay", how.Delay, BackOff, DelayMax))
+	if err != nil {
+		return nil, err
+	}
+	released, err := q.release(ctx, urgent(c), receipt, how)
+	gone, err := s.concludeUrgent(err)
+	return &queuepb.ReleaseResponse{Gone: gone, Dead: released.Dead, DelaySeconds: released.Delay}, err
+}
+
+// urgent returns a caller whose calls use the host's reserve, as those of an urgent route do.
+func urgent(c Caller) Caller {
+	c.Store = coord.NewStore(coord.WithReserve(c.Store.Conn))
+	return c
+}
+
+func (s Service) concludeUrgent(err error) (gone bool, _ error) {
+	if err == nil || err == ErrClaimGone {
+		return err != nil, nil
+	}
+	s.UrgentFailed(err)
+	return false, coord.StatusOf(err).Err()
+}
+
+// open returns the queue and the caller of a request, unless one of the checks of its other fields has failed.
+func (s Service) open(ctx context.Context, namespace []byte, name string, checks ...error) (*queue, Caller, error) {
+	err := cmp.Or(cmp.Or(checks...), CheckName(name), checkRange("the size of the namespace", len(namespace), 0, namespaceBytesMax))
+	if err != nil {
 		return nil, Caller{}, coord.StatusOf(err).Err()
 	}
-	identity, err := s.Module.member.Identify(ctx)
-	if err != nil {
-		return nil, Caller{}, err
-	}
-	return s.Module.queueIn(string(namespace), name), s.Module.callerFor(identity), nil
+	store, key := s.Identify(ctx)
+	return s.Module.queueIn(string(namespace), name), Caller{store, key}, nil
 }
 
-// callerFor returns a caller that shares transactions with the other logins of its user.
-func (m *Module) callerFor(identity *queuepb.Caller) Caller {
-	key := "u" + strconv.FormatUint(identity.GetRevision(), 10) + ":" + string(identity.GetUser())
-	return Caller{Store: m.member.StoreOf(identity), Key: key, identity: identity}
+func headerOf(ctx context.Context, name string) string {
+	return requestid.FromHTTP(cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...))
+}
+
+// checkKnown rejects the fields of a later version, which would otherwise be dropped.
+func checkKnown(messages ...proto.Message) error {
+	for _, m := range messages {
+		if len(m.ProtoReflect().GetUnknown()) > 0 {
+			return errUnknownOption
+		}
+	}
+	return nil
+}
+
+// checkWorkers also shortens their names.
+func checkWorkers(workers ...*queuepb.Worker) error {
+	err := checkRange("the number of workers", len(workers), 0, queueplan.ClaimantsMax)
+	for _, w := range workers {
+		err = cmp.Or(err, checkKnown(w), checkRange("ttl", time.Duration(w.Ttl), time.Second, TTLMax))
+		w.Name = clip(w.Name)
+	}
+	return err
 }
 
 func checkRange[T cmp.Ordered](name string, value, least, most T) error {
@@ -105,22 +229,4 @@ func checkRange[T cmp.Ordered](name string, value, least, most T) error {
 		return coord.Invalid(name, "must be from %v to %v", least, most)
 	}
 	return nil
-}
-
-func encodeFailure(err error) *queuepb.Failure {
-	if e, ok := errors.AsType[*coord.Error](err); ok {
-		return &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}
-	}
-	s := coord.StatusOf(err)
-	return &queuepb.Failure{Code: uint32(s.Code()), Message: s.Message()}
-}
-
-func decodeFailure(f *queuepb.Failure) error {
-	switch {
-	case f == nil:
-		return nil
-	case f.HttpStatus != 0:
-		return &coord.Error{Status: int(f.HttpStatus), Message: f.Message, Exceeded: f.Exceeded}
-	}
-	return status.Error(codes.Code(f.Code), f.Message)
 }

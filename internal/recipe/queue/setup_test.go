@@ -8,8 +8,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
+	"github.com/kvorum/kvorum/state"
 )
 
 // name is the queue that a client uses.
@@ -19,16 +26,83 @@ const name = "q"
 type client struct {
 	t      *testing.T
 	store  *memstore.Store
+	member *Module // serves the gRPC service; nil if the store lacks it
 	module *Module
 	caller Caller
 }
 
-// withQueue runs a test with an empty store and a simulated clock.
+// withQueue runs a test with an empty store and a simulated clock, with and without a state machine that plans.
 func withQueue(t *testing.T, test func(*testing.T, client)) {
+	t.Run("planned", func(t *testing.T) { withMember(t, test) })
+	t.Run("racing", func(t *testing.T) { withRaces(t, test) })
+}
+
+// withRaces runs a test at a store that lacks the service.
+func withRaces(t *testing.T, test func(*testing.T, client)) {
+	synctest.Test(t, func(t *testing.T) { test(t, client{t: t, store: memstore.New(t)}.as("", nil).atNewHost()) })
+}
+
+// withMember runs a test at a store whose state machine plans.
+func withMember(t *testing.T, test func(*testing.T, client)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := memstore.New(t)
-		test(t, client{t: t, store: s, caller: Caller{Store: s.Store}}.atNewHost())
+		c := client{t: t, store: memstore.New(t)}
+		c.member = NewModule(coord.Host{Store: c.store.Store})
+		c.member.RunAt(storeMember{c.store})
+		test(t, c.as("", nil).atNewHost())
 	})
+}
+
+// storeMember implements Member.
+type storeMember struct{ store *memstore.Store }
+
+func (storeMember) Plans(context.Context) bool { return true }
+func (storeMember) HasQuota(string) bool       { return false }
+func (storeMember) LeaseEpoch() LeaseEpoch     { return LeaseEpoch{} }
+
+func commandOf(ctx context.Context, kind state.Kind, m proto.Message, request []byte) state.Command {
+	c := state.Command{Kind: kind, Request: m}
+	if id := headerOf(ctx, requestid.Header); id != "" {
+		c.Identify(id, request, requestid.Position{})
+	}
+	return c
+}
+
+func (m storeMember) Enqueue(ctx context.Context, c *queuepb.EnqueueCommand, request []byte) (*queuepb.PutResponse, error) {
+	r, err := m.store.Propose(commandOf(ctx, queueplan.EnqueueKind, c, request))
+	response, _ := r.(*queuepb.PutResponse)
+	return response, err
+}
+
+func (m storeMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+	r, err := m.store.Propose(commandOf(ctx, queueplan.ClaimKind, c, nil))
+	response, _ := r.(*queuepb.ClaimResponse)
+	return response, err
+}
+
+func (m storeMember) IsRepetition(ctx context.Context, c *queuepb.ClaimCommand) bool {
+	return state.RequestsOf(m.store.View()).Has(commandOf(ctx, queueplan.ClaimKind, c, nil).ID)
+}
+
+// serve executes a call of the service, or else of the store.
+func (c client) serve(call memstore.Call) (err error) {
+	service := Service{Module: c.member, Identify: func(context.Context) (coord.Store, string) { return c.caller.Store, c.caller.Key }}
+	headers, _ := metadata.FromOutgoingContext(call.Context)
+	ctx := metadata.NewIncomingContext(metadata.NewOutgoingContext(call.Context, nil), headers)
+	var response proto.Message
+	switch r := call.Request.(type) {
+	case *queuepb.PutRequest:
+		response, err = service.Enqueue(ctx, r)
+	case *queuepb.ClaimRequest:
+		response, err = service.Claim(ctx, r)
+	case *queuepb.ReleaseRequest:
+		response, err = service.Release(ctx, r)
+	default:
+		return call.Execute()
+	}
+	if err == nil {
+		proto.Merge(call.Response.(proto.Message), response)
+	}
+	return err
 }
 
 // atNewHost returns a client of another member or proxy.
@@ -39,7 +113,17 @@ func (c client) atNewHost() client {
 
 // as returns a client with other credentials, whose calls of the store are intercepted.
 func (c client) as(key string, intercept func(memstore.Call) error) client {
-	c.caller = Caller{Store: c.store.Client(intercept), Key: key}
+	c.caller = Caller{Key: key}
+	c.caller.Store = c.store.Client(func(call memstore.Call) error {
+		if c.member != nil {
+			direct := call
+			call.Execute = func() error { return c.serve(direct) }
+		}
+		if intercept == nil {
+			return call.Execute()
+		}
+		return intercept(call)
+	})
 	return c
 }
 
@@ -93,7 +177,7 @@ func (c client) takeAfter(least time.Duration, id int64) *Claim {
 }
 
 func (c client) acknowledge(claim *Claim) error {
-	return c.module.Acknowledge(c.t.Context(), c.caller, name, claim.Receipt)
+	return Acknowledge(c.t.Context(), c.caller.Store, name, claim.Receipt)
 }
 
 func (c client) release(claim *Claim, how Release) Released {

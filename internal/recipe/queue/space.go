@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 )
 
 // Each job stays in the history of the store until that is compacted, which by default is never. A full store
@@ -63,14 +64,14 @@ func (p *space) check(ctx context.Context, s coord.Store) error {
 }
 
 // warning returns a text if queues that have had a number of jobs are going to fill the store.
-func warning(ctx context.Context, s coord.Store, k keys, jobs int64) string {
+func warning(ctx context.Context, s coord.Store, k queueplan.Keys, jobs int64) string {
 	if u := usageOf(ctx, s); u.reaches(warnPercent) {
 		return fmt.Sprintf("%v, and queues accept no jobs above %d %%: %s", u, rejectPercent, compactAdvice)
 	}
 	if jobs < uncompactedJobsMax {
 		return ""
 	}
-	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(k.last()), Revision: 1})
+	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(k.Last()), Revision: 1})
 	if err != nil { // usually because the revision is compacted
 		return ""
 	}

@@ -3,16 +3,15 @@ package queue
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"slices"
-	"sync"
+	"math/rand/v2"
+	"strconv"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -21,6 +20,9 @@ type Take struct {
 	TTL    time.Duration // TTL of the claim; default TTLDefault
 	Wait   time.Duration // how long to wait for a job; default: do not wait
 	Worker string        // describes the worker to operators
+
+	ID           string // the request ID, if there is one
+	IsRepetition bool   // an earlier attempt with that ID may have claimed a job
 }
 
 // Claim is a job that a worker has taken.
@@ -29,162 +31,134 @@ type Claim struct {
 	Body    []byte
 	Receipt Receipt
 	Began   time.Time // the claim lasts for its TTL from this time, at least
+
+	result string // the value of requestid.ResultHeader, if the take's ID was honored
 }
 
-type takeCall struct {
-	call
-	Take
-	deadline time.Time
-	claim    *Claim
-}
-
-// Take claims the oldest free job. It returns nil if there is none within the time to wait. The waiting workers of a host
-// are served in the order of their arrival.
+// Take claims the oldest free job. It returns nil if there is none within the time to wait. The waiting workers of a host are served in
+// the order of their arrival.
+//
+// A take may need several commands, because another host may be faster, or a command may find only jobs to bury. A request ID can
+// belong to only one command. So the commands get the IDs ID#0, ID#1 and so on, and the first one that claims a job ends the take. A
+// repetition, at any host, begins with the same sequence without waiting. It gets the recorded outcomes, and thereby the claim whose
+// response was lost. Its first new command also ends an earlier attempt that is still waiting, which finds that record at its next turn.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
-	q := m.queue(name)
-	if checked := q.reader.Load(); checked == nil || *checked != c.Key {
-		if err := q.checkReader(ctx, c.Store); err != nil {
-			return nil, err
-		}
-		q.reader.Store(&c.Key)
-	}
+	q, arrived := m.queue(name), time.Now()
 	t.TTL = cmp.Or(t.TTL, TTLDefault)
-	r := &takeCall{call: newCall(ctx, c), Take: t, deadline: time.Now().Add(t.Wait)}
-	if err := q.takes.do(m, r); err != nil {
-		return nil, err
-	}
-	return r.claim, nil
-}
-
-// checkReader returns an error unless a caller may read the queue. A round reads it with the credentials of its first worker, so
-// the others could otherwise learn that it is empty.
-func (q *queue) checkReader(ctx context.Context, s coord.Store) error {
-	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(q.last()), Serializable: q.module.member != nil})
-	return err
-}
-
-// takeRound requests claims for as many workers as jobs are free, or waits for a change if none is.
-func (q *queue) takeRound(untilArrival context.Context, workers []*takeCall) []*takeCall {
-	ctx, cancel := context.WithTimeout(q.module.ctx, callTimeout)
-	defer cancel()
-	q.changes.forget()
-	began := time.Now()
-	free, revision, err := q.countFree(ctx, workers[0].Store)
-	if err != nil {
-		return finishCaller(workers, err)
-	}
-	if n := min(int(free), len(workers), batchOpsMax); n > 0 {
-		byCaller(workers[:n], func(_ coord.Store, group []*takeCall) {
-			var calls sync.WaitGroup
-			for some := range slices.Chunk(group, claimsMax) {
-				calls.Go(func() { q.serveWorkers(ctx, some) })
+	catchesUp, waits := t.IsRepetition, !t.IsRepetition
+	for step := 0; ctx.Err() == nil; step++ {
+		turn, endTurn := context.WithCancel(ctx)
+		if waits {
+			if hasTurn, err := q.awaitTurn(turn, c, arrived, t.Wait); !hasTurn {
+				endTurn()
+				return nil, err
 			}
-			calls.Wait()
-		})
-		others := len(workers) - n
-		if workers = unfinished(workers); len(workers) == others {
-			return workers // more jobs may be free
 		}
-	}
-
-	expired, workers := split(workers, func(r *takeCall) bool { return !began.Before(r.deadline) })
-	finishAll(expired, nil)
-	if len(workers) > 0 {
-		next := slices.MinFunc(workers, func(a, b *takeCall) int { return a.deadline.Compare(b.deadline) })
-		waiting, cancel := context.WithDeadline(untilArrival, next.deadline)
-		defer cancel()
-		q.awaitChange(waiting, workers[0].Store, revision)
-	}
-	return workers
-}
-
-// countFree returns the number of free jobs (Q1). It is only a hint, unless it is 0.
-func (q *queue) countFree(ctx context.Context, s coord.Store) (free, revision int64, err error) {
-	count := func(local bool) {
-		var r reading
-		if r, revision, err = read(ctx, s, local, q.count(jobs), q.count(claims), q.count(delays)); err == nil {
-			free = r.free()
-		}
-	}
-	if q.module.member != nil {
-		count(true)
-	}
-	if free == 0 {
-		count(false)
-	}
-	return free, revision, err
-}
-
-// serveWorkers finishes workers with the same credentials, except those for which no job is free.
-func (q *queue) serveWorkers(ctx context.Context, workers []*takeCall) {
-	request := &queuepb.ClaimRequest{Queue: q.name}
-	for _, r := range workers {
-		request.Workers = append(request.Workers, &queuepb.Worker{Ttl: int64(r.TTL), Name: r.Worker})
-	}
-	began, caller := time.Now(), workers[0].Caller
-	response, err := queuepb.NewQueuesClient(caller.Store.Conn).Claim(ctx, request)
-	claimed := response.GetClaims()
-	if lacksService(err) {
-		claimed, err = q.assign(ctx, caller, request.Workers)
-	}
-	if err != nil {
-		finishAll(workers, err) // claims that were written nevertheless will expire
-		return
-	}
-	for i, claim := range claimed[:min(len(claimed), len(workers))] {
-		r := workers[i]
-		switch receipt, err := ParseReceipt(claim.Receipt); {
-		case err != nil: // no job is free
-		case r.ctx.Err() != nil:
-			q.undo(r.Store, claim)
-			r.finish(r.ctx.Err())
+		claim, r, err := q.claim(ctx, c, t, step)
+		endTurn()
+		switch {
+		case claim != nil || err != nil:
+			return claim, err
+		case r.Incomplete, r.Repeated && catchesUp:
+			waits = false
+		case r.Repeated && t.ID != "", time.Since(arrived) >= t.Wait:
+			return nil, nil
 		default:
-			r.claim = &Claim{Job: Job{ID: receipt.id}, Body: claim.Body, Receipt: receipt, Began: began}
-			r.finish(json.Unmarshal(claim.Job, &r.claim.Job))
+			catchesUp, waits = false, true
+			q.waiting.missed.Store(true)
 		}
 	}
+	return nil, ctx.Err()
 }
 
-// changes is a watch for events that may free a job. It outlasts a round, since opening it costs more than a take.
-type changes struct {
-	seen chan struct{} // capacity 1
-	ctx  context.Context
-	stop context.CancelFunc
+// stepID returns the request ID of a command of a take. It needs no position: at worst, a late attempt claims another job.
+func stepID(id string, step int) RequestID {
+	if id == "" {
+		return RequestID{}
+	}
+	return RequestID{Text: id + "#" + strconv.Itoa(step)}
 }
 
-// forget discards the events so far, which the next read includes. c may be nil.
-func (c *changes) forget() {
-	if c == nil {
-		return
+// hasClaimed reports whether a take with an ID has executed a command, for a caller that does not mark its repetitions.
+func (q *queue) hasClaimed(ctx context.Context, s coord.Store, id string) (bool, error) {
+	if id == "" {
+		return false, nil
 	}
-	select {
-	case <-c.seen:
-	default:
+	r, err := queuepb.NewQueuesClient(s.Conn).Claim(stepID(id, 0).attach(ctx), &queuepb.ClaimRequest{Queue: q.name})
+	if failover.Transient(err) {
+		return false, err
 	}
+	return r.GetRepeated(), nil // earlier versions reject the call, and have no such record
 }
 
-// awaitChange returns when a job may have become free after a revision, or when ctx ends.
-func (q *queue) awaitChange(ctx context.Context, s coord.Store, revision int64) {
-	if q.changes == nil || q.changes.ctx.Err() != nil {
-		c := &changes{seen: make(chan struct{}, 1)}
-		c.ctx, c.stop = context.WithCancel(q.module.ctx)
-		notify := func(*pb.WatchResponse) bool { wake.Up(c.seen); return false }
-		q.module.start(func() {
-			defer c.stop()
-			kv.AwaitResponse(c.ctx, s, revision, notify, kv.Changes(q.folder(jobs), pb.WatchCreateRequest_NODELETE),
-				kv.Changes(q.folder(claims), pb.WatchCreateRequest_NOPUT), kv.Changes(q.folder(delays), pb.WatchCreateRequest_NOPUT))
-		})
-		q.changes = c
+// claim executes one command of a take. The claim is nil if the response has none.
+func (q *queue) claim(caller context.Context, c Caller, t Take, step int) (*Claim, *queuepb.ClaimResponse, error) {
+	// The command may take effect after its caller has left, so wait for the outcome in any case.
+	ctx, cancel := q.module.writeContext()
+	defer cancel()
+	began := time.Now()
+	request := &queuepb.ClaimRequest{Queue: q.name, Workers: []*queuepb.Worker{{Ttl: int64(t.TTL), Name: t.Worker}}}
+	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(stepID(t.ID, step).attach(ctx), request)
+	if LacksService(err) {
+		r, err = q.assign(ctx, c, request.Workers, q.raceToClaim)
 	}
-	select {
-	case <-q.changes.seen:
-	case <-q.changes.ctx.Done():
-	case <-ctx.Done():
+	if err != nil || len(r.Claims) == 0 || r.Claims[0].Receipt == "" {
+		return nil, r, err
 	}
+	granted := r.Claims[0]
+	receipt, err := ParseReceipt(granted.Receipt)
+	if err != nil {
+		return nil, r, err
+	}
+
+	if caller.Err() != nil && (t.ID == "" || !r.Recorded) { // no repetition can get this claim
+		q.undo(ctx, c.Store, receipt, granted.Job)
+		return nil, r, caller.Err()
+	}
+	if r.Repeated { // an unknown part of its TTL has passed
+		switch err := q.renew(ctx, c, receipt, TTLOf(receipt)); {
+		case err == ErrClaimGone:
+			return nil, r, nil
+		case err != nil:
+			return nil, r, err
+		}
+	}
+	claim := &Claim{Job: jobOf(receipt.ID, granted.Job), Body: granted.Body, Receipt: receipt, Began: began}
+	switch {
+	case t.ID == "":
+	case r.Repeated:
+		claim.result = requestid.Repeated
+	case r.Recorded:
+		claim.result = requestid.Executed
+	}
+	return claim, r, nil
 }
 
-func (q *queue) stopWatching() {
-	if q.changes != nil {
-		q.changes.stop()
-	}
+// undo takes back the attempt of a worker that will not receive its claim. If that fails, the claim expires.
+func (q *queue) undo(ctx context.Context, s coord.Store, r Receipt, job []byte) {
+	record := queueplan.ParseRecord(job)
+	record.Attempts--
+	txn := ifClaimed(q.Keys, r, kv.Delete(q.Of(queueplan.Claims, r.ID)), kv.Put(q.Of(queueplan.Jobs, r.ID), record.Encode(), 0))
+	_, _ = s.KV.Txn(coord.WithQuotaReserve(ctx), txn)
+}
+
+// assign turns the request of some workers into a command, and has it executed by the state machine or by this host.
+func (q *queue) assign(
+	ctx context.Context, c Caller, workers []*queuepb.Worker,
+	execute func(context.Context, Caller, *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error),
+) (r *queuepb.ClaimResponse, err error) {
+	err = q.workerLeases.retry(func() (err error) {
+		began := time.Now()
+		command := &queuepb.ClaimCommand{Prefix: []byte(q.Keys), Time: began.UnixMilli()}
+		for _, w := range workers {
+			claimant := &queuepb.Claimant{Name: []byte(w.Name), Seconds: kv.Seconds(time.Duration(w.Ttl)), Random: rand.Int64()}
+			if claimant.Lease, err = q.workerLeases.get(ctx, c, began, time.Duration(w.Ttl)); err != nil {
+				return err
+			}
+			command.Claimants = append(command.Claimants, claimant)
+		}
+		r, err = execute(ctx, c, command)
+		return err
+	})
+	return r, err
 }

@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
@@ -37,7 +39,7 @@ func TestTake_DeliversBytesInOrder(t *testing.T) {
 		if time.Since(began) != time.Minute {
 			t.Errorf("waited for %v", time.Since(began))
 		}
-		if left := c.store.Keys(""); !slices.Equal(left, []string{keysOf(name).last()}) || c.store.Leases() != 0 {
+		if left := c.store.Keys(""); !slices.Equal(left, []string{keysOf(name).Last()}) || c.store.Leases() != 0 {
 			t.Errorf("%q and %d leases remain", left, c.store.Leases())
 		}
 	})
@@ -53,6 +55,7 @@ func TestTake_ServesWaitingWorkersInOrderWithoutDelay(t *testing.T) {
 		producer, began := c.atNewHost(), time.Now()
 		for range 4 {
 			producer.put(Put{})
+			synctest.Wait()
 		}
 		workers.Wait()
 		if time.Since(began) > kv.RetryPause {
@@ -83,7 +86,7 @@ func TestTake_RedeliversUntilTheLastClaimExpires(t *testing.T) {
 }
 
 func TestTake_SkipsAJobThatAnotherHostClaimsFirst(t *testing.T) {
-	withQueue(t, func(t *testing.T, c client) {
+	withRaces(t, func(t *testing.T, c client) {
 		c.put(Put{})
 		c.put(Put{})
 		other, once := c.atNewHost(), sync.Once{}
@@ -101,7 +104,7 @@ func TestTake_WorkerThatLeavesUsesNoAttempt(t *testing.T) {
 		c.put(Put{Attempts: 1})
 		ctx, leave := context.WithCancel(t.Context())
 		leaving := c.as("", func(call memstore.Call) error {
-			if call.Writes() {
+			if call.Writes() || (call.Method == "Claim" && c.member != nil) {
 				leave()
 			}
 			return call.Execute()
@@ -136,11 +139,20 @@ func TestTake_ToleratesKeysThatWereWrittenByHand(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		k := keysOf(name)
 		c.put(Put{})
-		c.store.Write(kv.Put(k.of(jobs, 1), []byte("not JSON"), 0), kv.Put(k.of(jobs, 1)+"-note", nil, 0))
+		c.store.Write(kv.Put(k.Of(queueplan.Jobs, 1), []byte("not JSON"), 0), kv.Put(k.Of(queueplan.Jobs, 1)+"-note", nil, 0))
 		if claim := c.take(Take{}, 1); claim.AttemptsMax != AttemptsDefault {
 			t.Errorf("%+v", claim)
 		}
-		c.take(Take{Wait: time.Second}, 0)
+		claims := 0
+		c.as("", func(call memstore.Call) error {
+			if call.Method == "Claim" {
+				claims++
+			}
+			return call.Execute()
+		}).take(Take{Wait: 20 * time.Second}, 0)
+		if claims > 1 {
+			t.Errorf("an idle worker has requested %d claims", claims)
+		}
 	})
 }
 
@@ -151,44 +163,147 @@ func TestTake_EndsWhenTheHostStops(t *testing.T) {
 		if _, err := m.Take(t.Context(), c.caller, name, Take{Wait: time.Hour}); err != errStopping {
 			t.Errorf("the waiting worker: %v", err)
 		}
-		if _, err := m.Put(t.Context(), c.caller, name, Put{}); err != errStopping {
+		if _, err := m.Put(t.Context(), c.caller, name, Put{}); c.member == nil && err != errStopping {
 			t.Errorf("a later producer: %v", err)
 		}
 	})
 }
 
-func TestFinder_FindsTheOldestFreeJobsFromAnyCursor(t *testing.T) {
-	const total = 1500
-	for seed, freeOneIn := range []int{2, 40, 400} {
-		withQueue(t, func(t *testing.T, c client) {
-			random, k := rand.New(rand.NewPCG(uint64(seed), 0)), keysOf(name)
-			ops := []kv.Op{kv.Put(k.last(), []byte(strconv.Itoa(total)), 0)}
-			var free []int64
-			for id := int64(1); id <= total; id++ {
-				ops = append(ops, kv.Put(k.of(jobs, id), nil, 0))
-				if random.IntN(freeOneIn) == 0 {
-					free = append(free, id)
-				} else {
-					ops = append(ops, kv.Put(k.of([]string{claims, delays}[id%2], id), nil, 0))
+func TestModule_DeliversTheResultsOfRunningWritesWhenItStops(t *testing.T) {
+	withQueue(t, func(t *testing.T, c client) {
+		stopsMeanwhile := func() client {
+			var stop func()
+			host := c.as("", func(call memstore.Call) error {
+				err := call.Execute()
+				if call.Writes() || (err == nil && (call.Method == "Enqueue" || call.Method == "Claim")) {
+					go stop()
+					time.Sleep(time.Second)
+					return call.Context.Err()
 				}
-			}
-			for some := range slices.Chunk(ops, batchOpsMax) {
-				c.store.Write(some...)
-			}
-			for _, cursor := range []int64{0, 1, random.Int64N(total), total + 1, 10 * total} {
-				f := finder{store: c.store.Store, keys: k, want: 1 + random.IntN(20)}
-				next, err := f.find(t.Context(), cursor)
-				c.check(err)
-				want := free[:min(f.want, len(free))]
-				if !slices.EqualFunc(f.found, want, func(j Job, id int64) bool { return j.ID == id }) {
-					t.Errorf("seed %d, cursor %d: found %+v, want %d", seed, cursor, f.found, want)
-				}
-				if f.free != int64(len(free)) || next > total+1 {
-					t.Errorf("seed %d, cursor %d: counted %d of %d, next cursor %d", seed, cursor, f.free, len(free), next)
-				}
-			}
-		})
+				return err
+			})
+			host.module, stop = start(t, coord.Host{Store: c.store.Store})
+			return host
+		}
+		stopsMeanwhile().put(Put{Attempts: 1})
+		stopsMeanwhile().take(Take{}, 1)
+	})
+}
+
+// losesClaims returns a client at another host, which does not receive the responses that have a claim.
+func (c client) losesClaims() client {
+	return c.atNewHost().as("", func(call memstore.Call) error {
+		err := call.Execute()
+		if r, ok := call.Response.(*queuepb.ClaimResponse); ok && len(r.Claims) > 0 {
+			return rpctypes.ErrGRPCTimeout
+		}
+		return err
+	})
+}
+
+func (c client) loseClaim(how Take) {
+	c.t.Helper()
+	lossy := c.losesClaims()
+	if _, err := lossy.module.Take(c.t.Context(), lossy.caller, name, how); !coord.Is(err, rpctypes.ErrTimeout) {
+		c.t.Fatal(err)
 	}
+}
+
+func TestTake_RepetitionDeliversALostClaim(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		// The claim is not the first command of its take, because more jobs precede it than one command buries.
+		const expired = 50
+		for id := range int64(expired) {
+			c.put(Put{Attempts: 1})
+			c.take(Take{TTL: 5 * time.Second}, id+1)
+		}
+		time.Sleep(10 * time.Second)
+		c.put(Put{Attempts: 1, Body: []byte("job")})
+		c.loseClaim(Take{ID: "take"})
+		c.put(Put{})
+
+		time.Sleep(TTLDefault - time.Second)
+		if known, err := c.module.queue(name).hasClaimed(t.Context(), c.caller.Store, "take"); !known {
+			t.Fatalf("the take is unknown: %v", err)
+		}
+		claim := c.take(Take{ID: "take", IsRepetition: true}, expired+1)
+		if claim.Attempts != 1 || string(claim.Body) != "job" {
+			t.Errorf("%+v", claim)
+		}
+		time.Sleep(TTLDefault - time.Second) // the repetition has renewed it
+		c.wantCounts(Info{Waiting: 1, Claimed: 1, Dead: expired, Total: expired + 2})
+	})
+}
+
+func TestTake_RepetitionDeliversNoClaimThatHasEnded(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		c.put(Put{})
+		c.loseClaim(Take{ID: "take"})
+		other := c.takeAfter(TTLDefault, 1)
+		c.put(Put{})
+		c.take(Take{ID: "take", IsRepetition: true}, 2)
+		c.check(c.acknowledge(other))
+	})
+}
+
+func TestTake_RepetitionEndsAnAttemptThatStillWaits(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		var abandoned sync.WaitGroup
+		abandoned.Go(func() { c.atNewHost().take(Take{ID: "take", Wait: time.Hour}, 0) })
+		synctest.Wait()
+		c.take(Take{ID: "take", IsRepetition: true}, 0)
+		c.put(Put{})
+		abandoned.Wait()
+		c.wantCounts(Info{Waiting: 1, Total: 1})
+	})
+}
+
+func TestTake_OneJobWakesOneOfManyWorkers(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		var claims, taken atomic.Int64
+		slow := c.as("", func(call memstore.Call) error {
+			if call.Method == "Claim" {
+				claims.Add(1)
+				time.Sleep(time.Second)
+			}
+			return call.Execute()
+		})
+		var workers sync.WaitGroup
+		for range 200 {
+			workers.Go(func() {
+				if claim, _ := slow.module.Take(t.Context(), slow.caller, name, Take{Wait: 20 * time.Second}); claim != nil {
+					taken.Add(1)
+				}
+			})
+		}
+		synctest.Wait()
+		c.put(Put{})
+		workers.Wait()
+		if claims.Load() != 1 || taken.Load() != 1 {
+			t.Errorf("%d commands have claimed %d jobs", claims.Load(), taken.Load())
+		}
+	})
+}
+
+// A proxy of version 0.9.0 asks for several claims at once, without a request ID.
+func TestService_ClaimsBehindManyExpiredJobs(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		const expired = 50
+		for id := range int64(expired) {
+			c.put(Put{Attempts: 1})
+			c.take(Take{TTL: 5 * time.Second}, id+1)
+		}
+		c.put(Put{})
+		c.put(Put{})
+		time.Sleep(10 * time.Second)
+		worker := &queuepb.Worker{Ttl: int64(time.Minute)}
+		request := &queuepb.ClaimRequest{Queue: name, Workers: []*queuepb.Worker{worker, worker, worker}}
+		r, err := queuepb.NewQueuesClient(c.caller.Store.Conn).Claim(t.Context(), request)
+		if err != nil || len(r.Claims) != 2 || len(r.Claims[0].Previous) == 0 {
+			t.Errorf("%v, %v", r, err)
+		}
+		c.wantCounts(Info{Claimed: 2, Dead: expired, Total: expired + 2})
+	})
 }
 
 // Workers at three hosts finish, release and abandon jobs at random.

@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
@@ -20,27 +21,47 @@ import (
 // error, the job may have been added.
 //
 // All attempts have the same request ID, which protects against one that arrives late. They also name the same key in the
-// queue, which Enqueue adds to the parameters if they have none. At a cluster that ignores IDs, only that key deduplicates.
+// queue, which Enqueue adds to the parameters if they have none. At a cluster that ignores IDs, and after a cutover, only that key
+// deduplicates. Each attempt gets a new position, since the key outlasts this loop.
 func Enqueue(
 	ctx context.Context, conn *cluster.Conn, name string, body []byte, query url.Values, limit time.Duration,
-) (queue.Added, error) {
+) (added queue.Added, _ error) {
 	if !query.Has("id") {
 		query.Set("id", rand.Text())
 		query.Set("id_ttl", (limit + time.Minute).String())
 	}
+	job, err := queue.ParsePut(query)
+	if err == nil && len(body) > queue.JobBytesMax {
+		err = coord.TooLarge(queue.JobBytesMax)
+	}
+	if err != nil {
+		return added, asRejection(err)
+	}
+	job.Body = body
+
 	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
 	defer cancel()
-	request := apiclient.Request{
-		Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Header: http.Header{},
-		Timeout: conn.Timeout / 2, // leaves time for a second attempt
+	id := rand.Text()           // the route has to recognize a repetition, which members do not report for an ID from requestid.New
+	timeout := conn.Timeout / 2 // leaves time for a second attempt
+	byGRPC := func() (err error) {
+		added, err = queue.Enqueue(ctx, conn.Store, name, job, queue.RequestID{Text: id})
+		return err
 	}
-	// The route has to recognize a repetition, which members do not report for an ID from requestid.New.
-	request.Header.Set(requestid.Header, rand.Text())
+	byHTTP := func() (err error) {
+		header := http.Header{}
+		header.Set(requestid.Header, id)
+		if position := conn.Position(ctx); position.History != 0 {
+			header.Set(requestid.PositionHeader, position.String())
+		}
+		added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
+			Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Header: header, Timeout: timeout,
+		})
+		return err
+	}
+
 	var retry pause.Backoff
 	for isFirst := true; ; isFirst = false {
-		// A position is renewed for each attempt, since the key in the queue outlasts this loop.
-		setPosition(ctx, conn, request.Header)
-		added, err := apiclient.Call[queue.Added](ctx, conn.API, request)
+		err := send(ctx, conn, byGRPC, byHTTP)
 		if isFirst && failover.Misdirected(err) {
 			return added, err // the job was certainly not added
 		}
@@ -48,21 +69,8 @@ func Enqueue(
 			return added, err
 		}
 		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time
-			request.Timeout = min(2*request.Timeout, 2*conn.Timeout)
+			timeout = min(2*timeout, 2*conn.Timeout)
 		}
 		retry.Wait(ctx)
-	}
-}
-
-// positionTimeout limits the wait for a position. A load balancer without HTTP/2 may never pass one on.
-const positionTimeout = time.Second
-
-// setPosition lets the cluster reject the request if it arrives too late, wherever it was delayed.
-func setPosition(ctx context.Context, conn *cluster.Conn, h http.Header) {
-	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
-	defer cancel()
-	h.Del(requestid.PositionHeader)
-	if position := conn.Position(ctx); position.History != 0 {
-		h.Set(requestid.PositionHeader, position.String())
 	}
 }

@@ -1,17 +1,14 @@
-// Package worker adds jobs to queues and processes them, over the HTTP API. The commands enqueue and work share it with
-// package client.
+// Package worker adds jobs to queues and processes them. The commands enqueue and work share it with package client.
 package worker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
-	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -27,6 +24,9 @@ import (
 
 // pollTime is how long a take waits for a job.
 const pollTime = 10 * time.Second
+
+// settleTimeout limits the time that a stopping worker spends on a take that it has canceled.
+const settleTimeout = time.Second
 
 // ConcurrencyMax limits Worker.Concurrency.
 const ConcurrencyMax = 1000
@@ -54,7 +54,7 @@ type Worker struct {
 // Run processes jobs until ctx ends or a request is rejected, and then waits for the running ones.
 func (w *Worker) Run(ctx context.Context) error {
 	host, _ := os.Hostname()
-	w.name = fmt.Sprintf("%s on %s (PID %d)", filepath.Base(w.Program), host, os.Getpid())
+	w.name = strings.ToValidUTF8(fmt.Sprintf("%s on %s (PID %d)", filepath.Base(w.Program), host, os.Getpid()), "")
 	loops, ctx := errgroup.WithContext(ctx)
 	for range w.Concurrency {
 		loops.Go(func() error { return w.loop(ctx) })
@@ -72,9 +72,17 @@ type Job struct {
 }
 
 func (w *Worker) loop(ctx context.Context) error {
-	var retry pause.Backoff
+	var (
+		retry pause.Backoff
+		id    takeID
+	)
+	defer w.settle(ctx, &id)
+	wait := pollTime
+	if w.Drain {
+		wait = 0
+	}
 	for w.streak.wait(ctx) {
-		j, err := w.take(ctx)
+		j, err := w.take(ctx, &id, wait)
 		switch {
 		case j != nil:
 			w.recovered()
@@ -102,86 +110,77 @@ func (w *Worker) recovered() {
 	}
 }
 
-// take returns nil if no job is waiting.
-func (w *Worker) take(ctx context.Context) (*Job, error) {
-	wait, timeout := pollTime, pollTime+w.Conn.Timeout
-	if w.Drain {
-		wait, timeout = 0, w.Conn.Timeout
+// settle gives back the job that the last take may have claimed without a response, so that it loses no attempt.
+func (w *Worker) settle(ctx context.Context, id *takeID) {
+	if !id.isRepetition {
+		return
 	}
-	r, err := w.Conn.API.Do(failover.PreferLeader(ctx), apiclient.Request{
-		Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: timeout,
-		Query:      url.Values{"ttl": {w.TTL.String()}, "wait": {wait.String()}, "worker": {w.name}},
-		Idempotent: !w.Drain, // the loop would take again anyway; a claim whose response is lost expires
-	})
-	if err != nil || r.Status == http.StatusNoContent {
-		return nil, err
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTimeout)
+	defer cancel()
+	if j, _ := w.take(ctx, id, 0); j != nil {
+		_, _ = w.release(ctx, j, queue.Release{Error: errStopped.Error(), Interrupted: true}) // otherwise the claim expires
 	}
-	number := func(header string) int64 {
-		n, _ := strconv.ParseInt(r.Header.Get(header), 10, 64)
-		return n
-	}
-	return &Job{
-		ID: number(queue.HeaderJob), Attempt: number(queue.HeaderAttempt), Body: r.Body,
-		receipt: r.Header.Get(queue.HeaderReceipt),
-		claimed: r.Sent.Add(time.Duration(number(queue.HeaderWaited)) * time.Millisecond),
-	}, nil
 }
 
-// onClaim sends a request that concerns the claim of a job.
-func (w *Worker) onClaim(
-	ctx context.Context, j *Job, method, suffix string, query url.Values,
-) (apiclient.Response, error) {
-	r, err := w.Conn.API.Do(failover.PreferLeader(ctx), apiclient.Request{
-		Method: method, Path: "queues/" + w.Queue + "/claims/" + j.receipt + suffix, Query: query,
-		Idempotent: true, Timeout: min(w.Conn.Timeout, w.TTL/3), // leaves time for another member before the claim expires
-	})
-	if StatusOf(err) == http.StatusGone {
-		err = tenure.ErrGone
-	}
-	return r, err
-}
-
-// process executes a job, and reports the result. It returns an error only if the worker cannot go on.
+// process executes a job, and reports the result. It returns an error only if the worker cannot continue.
 func (w *Worker) process(ctx context.Context, j *Job) error {
-	claim := tenure.Keep(w.TTL, j.claimed, func(ctx context.Context) error {
-		_, err := w.onClaim(ctx, j, http.MethodPut, "", nil)
-		return err
-	}, nil)
+	// The time of the claim is a lower bound, which lies far too early if the take has moved between members.
+	if sent := time.Now(); sent.Sub(j.claimed) > w.TTL/4 && w.renew(ctx, j) == nil {
+		j.claimed = sent
+	}
+	claim := tenure.Keep(w.TTL, j.claimed, func(ctx context.Context) error { return w.renew(ctx, j) }, nil)
 	result := w.Execute(ctx, j, claim)
 	claim.Close()
 
-	method, suffix, query := http.MethodDelete, "", url.Values{}
-	if result.Failure != nil {
-		w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
-		method, suffix = http.MethodPost, "/release"
-		query.Set("error", result.Failure.Error())
-		if ctx.Err() != nil || result.Interrupted {
-			query.Set("delay", "0") // the job is probably not at fault
-		}
-		if result.Interrupted {
-			query.Set("interrupted", "true")
-		}
-	}
-	// After the TTL, the claim has usually expired, which has the same effect as a release.
-	reporting, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.TTL)
+	reporting, cancel := w.reportingContext(ctx)
 	defer cancel()
-	r, err := w.report(reporting, j, method, suffix, query)
-	if StatusOf(err) == http.StatusBadRequest && result.Interrupted {
-		w.Logf("job %d uses up an attempt, because the server has an earlier version", j.ID)
-		query.Del("interrupted")
-		r, err = w.report(reporting, j, method, suffix, query)
-	}
-	var released queue.Released
-	switch {
-	case err != nil && result.Failure == nil:
+	if result.Failure != nil {
+		w.reportFailure(reporting, j, result, ctx.Err() != nil)
+	} else if err := persist(reporting, func() error { return w.acknowledge(reporting, j) }); err != nil {
 		w.Logf("job %d is done, but may be delivered again: its acknowledgement was not confirmed: %v", j.ID, err)
-	case json.Unmarshal(r.Body, &released) == nil && released.Dead:
-		w.Logf("job %d is dead; to retry it: %s queues retry %s %d", j.ID, w.CLI, w.Queue, j.ID)
 	}
 	if result.Fatal == nil {
 		w.updateStreak(ctx, j, result)
 	}
 	return result.Fatal
+}
+
+// reportingContext returns the context in which a result is reported. A claim survives an outage of any length, so a worker reports
+// for as long as it runs. One that has to exit gives up after the TTL, when the claim has expired unless there is an outage.
+func (w *Worker) reportingContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if w.Drain {
+		return context.WithTimeout(context.WithoutCancel(ctx), w.TTL)
+	}
+	reporting, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		pause.For(reporting, w.TTL)
+		cancel()
+	})
+	return reporting, func() {
+		stop()
+		cancel()
+	}
+}
+
+func (w *Worker) reportFailure(ctx context.Context, j *Job, result Result, isStopping bool) {
+	w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
+	how := queue.Release{Delay: queue.BackOff, Error: result.Failure.Error(), Interrupted: result.Interrupted}
+	if isStopping || result.Interrupted {
+		how.Delay = 0 // the job is probably not at fault
+	}
+	var released queue.Released
+	release := func() (err error) {
+		released, err = w.release(ctx, j, how)
+		return err
+	}
+	if err := persist(ctx, release); StatusOf(err) == http.StatusBadRequest && how.Interrupted {
+		w.Logf("job %d uses up an attempt, because the server has an earlier version", j.ID)
+		how.Interrupted = false
+		_ = persist(ctx, release) // otherwise the claim expires
+	}
+	if released.Dead {
+		w.Logf("job %d is dead; to retry it: %s queues retry %s %d", j.ID, w.CLI, w.Queue, j.ID)
+	}
 }
 
 // updateStreak records a result that has been reported.
@@ -203,13 +202,12 @@ func (w *Worker) countFinished(ctx context.Context) (int64, error) {
 	return q.Total - q.Waiting - q.Claimed - q.Delayed - q.Dead, err
 }
 
-// report repeats a request that ends a claim until the server responds, or until ctx ends.
-func (w *Worker) report(ctx context.Context, j *Job, method, suffix string, query url.Values) (apiclient.Response, error) {
+// persist repeats a request that ends a claim until the server responds, or until ctx ends.
+func persist(ctx context.Context, request func() error) error {
 	var retry pause.Backoff
 	for {
-		r, err := w.onClaim(ctx, j, method, suffix, query)
-		if errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {
-			return r, err
+		if err := request(); errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {
+			return err
 		}
 	}
 }
@@ -217,25 +215,19 @@ func (w *Worker) report(ctx context.Context, j *Job, method, suffix string, quer
 // Result is the end of an attempt.
 type Result struct {
 	Failure     error // nil if the job is done
-	Interrupted bool  // the attempt has failed because the worker is stopping
+	Interrupted bool  // the job is not at fault, for example because the worker is stopping
 	Fatal       error // the worker cannot go on
 }
+
+var errStopped = errors.New("the worker was stopped")
 
 // Unstarted returns the result of an attempt that must not start, because the worker is stopping or the claim is lost.
 func Unstarted(ctx context.Context, claim *tenure.Tenure) (_ Result, ok bool) {
 	if ctx.Err() != nil {
-		return Result{Failure: errors.New("the worker was stopped"), Interrupted: true}, true
+		return Result{Failure: errStopped, Interrupted: true}, true
 	}
 	if cause := claim.Err(); cause != nil {
-		return Result{Failure: fmt.Errorf("the claim was lost, because %w", cause)}, true
+		return Result{Failure: fmt.Errorf("the claim was lost, because %w", cause), Interrupted: true}, true
 	}
 	return Result{}, false
-}
-
-// StatusOf returns the HTTP status of a rejected request, or 0.
-func StatusOf(err error) int {
-	if rejected, ok := errors.AsType[*apiclient.Error](err); ok {
-		return rejected.Status
-	}
-	return 0
 }

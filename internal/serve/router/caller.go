@@ -66,9 +66,17 @@ func WithToken(conn grpc.ClientConnInterface, token string) grpc.ClientConnInter
 	return &caller{conn: conn, token: token}
 }
 
-// OnBehalf is WithToken for the calls of a client with an address, and with the name in its certificate, if any.
-func OnBehalf(conn grpc.ClientConnInterface, token, address, certificate string) grpc.ClientConnInterface {
-	return &caller{conn: conn, token: token, address: address, certificate: certificate}
+// Identifier returns a function that does for a gRPC call what the router does for an HTTP request: it returns the services behind conn
+// with the call's credentials, and coord.Request.Caller. conn is as for Router.Conn.
+func Identifier(conn grpc.ClientConnInterface) func(context.Context) (coord.Store, string) {
+	return func(ctx context.Context) (coord.Store, string) {
+		token, found := rpc.Header(ctx, "token")
+		if !found {
+			token, _ = rpc.Header(ctx, "authorization")
+		}
+		c := &caller{conn: conn, token: token, address: rpc.ClientHost(ctx), certificate: rpc.CertificateName(ctx)}
+		return coord.NewStore(c), c.key()
+	}
 }
 
 func (c *caller) key() string {

@@ -221,9 +221,23 @@ func headerOf(v *state.View) *pb.ResponseHeader {
 	return &pb.ResponseHeader{Revision: int64(v.Revision)}
 }
 
+// Propose applies a command that no call of the store causes, and returns its response or its refusal.
+func (s *Store) Propose(c state.Command) (proto.Message, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.applyCommand(c)
+}
+
+// View returns the current state.
+func (s *Store) View() *state.View { return s.machine.View() }
+
 // apply requires mu.
 func (s *Store) apply(kind state.Kind, request proto.Message) (proto.Message, error) {
-	command, err := state.Command{Kind: kind, Request: request}.Append(nil)
+	return s.applyCommand(state.Command{Kind: kind, Request: request})
+}
+
+func (s *Store) applyCommand(c state.Command) (proto.Message, error) {
+	command, err := c.Append(nil)
 	if err != nil {
 		return nil, err
 	}

@@ -81,7 +81,8 @@ func Touches(request proto.Message) bool {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.WatchRequest,
 		*pb.LeaseTimeToLiveRequest, *pb.SnapshotRequest,
 		*pb.AuthRoleGrantPermissionRequest, *pb.AuthRoleRevokePermissionRequest, *pb.AuthRoleGetRequest,
-		*lockpb.LockRequest, *lockpb.UnlockRequest, *queuepb.PutRequest, *queuepb.ClaimRequest, *heartbeatpb.Request,
+		*lockpb.LockRequest, *lockpb.UnlockRequest, *heartbeatpb.Request,
+		*queuepb.PutRequest, *queuepb.ClaimRequest, *queuepb.RenewRequest, *queuepb.ReleaseRequest,
 		*electionpb.CampaignRequest, *electionpb.ProclaimRequest, *electionpb.LeaderRequest, *electionpb.ResignRequest:
 		return true
 	}
@@ -119,6 +120,10 @@ func (p Prefix) Request(m proto.Message) error {
 	case *queuepb.PutRequest:
 		r.Namespace = p.in(r.Namespace)
 	case *queuepb.ClaimRequest:
+		r.Namespace = p.in(r.Namespace)
+	case *queuepb.RenewRequest:
+		r.Namespace = p.in(r.Namespace)
+	case *queuepb.ReleaseRequest:
 		r.Namespace = p.in(r.Namespace)
 	case *lockpb.LockRequest:
 		r.Name = p.in(r.Name)

@@ -11,13 +11,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/resume"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
@@ -28,9 +27,6 @@ const requestKeyTTL = 3 * requestid.Retention
 
 var errTooLate = status.Error(codes.Code(fault.AttemptTooOld.Code), fault.AttemptTooOld.Text)
 
-// combinedIDBytesMax limits the ID of a marker that travels with its job, so that those of a batch fit into a header.
-const combinedIDBytesMax = 128
-
 // digestOf returns the value of the marker of a job. It must be the same in all versions.
 func digestOf(id string, p Put) []byte {
 	digest := sha256.New()
@@ -38,7 +34,7 @@ func digestOf(id string, p Put) []byte {
 	return fmt.Appendf(nil, "%.16x", digest.Sum(nil))
 }
 
-// putOnce is put for a request that may have an ID. It also returns the value of requestid.ResultHeader, if there is one.
+// putOnce is raceToAdd for a request that may have an ID. It also returns the value of requestid.ResultHeader, if there is one.
 //
 // The transaction that adds a job depends on the state of the queue, so it cannot carry the ID. A put of the job's digest,
 // its marker, carries it instead, and the key of the job then decides which attempt adds it. Unless the request names that key,
@@ -47,12 +43,9 @@ func digestOf(id string, p Put) []byte {
 // The key of a job expires, and that of a command or of package client does so after about a minute, so that a busy queue
 // does not hold the keys of half an hour. An attempt that has waited at a frozen member may arrive later. Its put is then
 // a repetition, and the history since that put shows whether the job was added.
-//
-// A member proposes a marker together with its job if the marker is new after the queue was read. No earlier attempt can have
-// added the job before that read, and the transaction fails if one has done so since (Q4).
-func (q *queue) putOnce(ctx context.Context, c Caller, p Put, marker *queuepb.Marker) (_ Added, result string, _ error) {
-	if marker.Id == "" {
-		added, err := q.put(&putCall{call: newCall(ctx, c), Put: p})
+func (q *queue) putOnce(ctx context.Context, c Caller, p Put, id RequestID) (_ Added, result string, _ error) {
+	if id.Text == "" {
+		added, err := q.raceToAdd(ctx, c, p)
 		return added, "", err
 	}
 	// If this host freezes between the steps, the last one must not run once the key has expired.
@@ -63,67 +56,23 @@ func (q *queue) putOnce(ctx context.Context, c Caller, p Put, marker *queuepb.Ma
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	if c.identity != nil && travelsWithJob(marker, p) {
-		switch added, err := q.put(&putCall{call: newCall(ctx, c), Put: p, marker: marker}); {
-		case err == nil:
-			return added, requestid.Executed, nil
-		case !coord.Is(err, queuepb.ErrUnmarked):
-			return Added{}, "", err
-		}
-	}
-
 	var header metadata.MD
-	written, err := c.Store.KV.Put(withID(ctx, marker), &pb.PutRequest{Key: []byte(q.folder(ids)), Value: marker.Digest}, grpc.Header(&header))
+	marker := &pb.PutRequest{Key: []byte(q.Folder(queueplan.IDs)), Value: digestOf(id.Text, p)}
+	written, err := c.Store.KV.Put(id.attach(ctx), marker, grpc.Header(&header))
 	revision, result := written.GetHeader().GetRevision(), cmp.Or(header[requestid.ResultHeader]...)
 	switch {
-	case p.Key != "" && coord.Is(err, fault.NoSpace): // a duplicate needs no space, and put explains its own rejection
+	case p.Key != "" && coord.Is(err, fault.NoSpace): // a duplicate needs no space, and add explains its own rejection
 	case err != nil:
 		return Added{}, result, err
 	case p.Key == "":
-		p.Key, p.KeyTTL = fmt.Sprintf("%d-%s", revision, marker.Digest), requestKeyTTL
+		p.Key, p.KeyTTL = fmt.Sprintf("%d-%s", revision, marker.Value), requestKeyTTL
 	case result == requestid.Repeated:
-		if earlier, err := jobSince(ctx, c.Store, q.folder(ids)+p.Key, revision); earlier != 0 || err != nil {
+		if earlier, err := jobSince(ctx, c.Store, q.Folder(queueplan.IDs)+p.Key, revision); earlier != 0 || err != nil {
 			return Added{ID: earlier, Duplicate: true}, result, err
 		}
 	}
-	added, err := q.put(&putCall{call: newCall(ctx, c), Put: p})
+	added, err := q.raceToAdd(ctx, c, p)
 	return added, result, err
-}
-
-func travelsWithJob(marker *queuepb.Marker, p Put) bool {
-	switch {
-	case p.Key == "": // the key depends on the outcome of the marker
-		return false
-	case requestid.ParsePosition(marker.Position).History == 0: // only the member that has received the request can choose one
-		return false
-	}
-	return len(marker.Id)+len(marker.Position) <= combinedIDBytesMax
-}
-
-// withID returns the context of a call that has the ID and position of a marker, as far as they are set.
-func withID(ctx context.Context, marker *queuepb.Marker) context.Context {
-	if marker.Id == "" {
-		return ctx
-	}
-	if marker.Position == "" {
-		return metadata.AppendToOutgoingContext(ctx, requestid.Header, marker.Id)
-	}
-	return metadata.AppendToOutgoingContext(ctx, requestid.Header, marker.Id, requestid.PositionHeader, marker.Position)
-}
-
-// withMarkers returns the context of a transaction that the unwritten markers of some jobs precede.
-func (q *queue) withMarkers(ctx context.Context, requests []*putCall) context.Context {
-	all := &queuepb.Markers{Key: []byte(q.folder(ids))}
-	for _, r := range requests {
-		if r.marker != nil {
-			all.Markers = append(all.Markers, r.marker)
-		}
-	}
-	if len(all.Markers) == 0 {
-		return ctx
-	}
-	encoded, _ := proto.Marshal(all) // its texts are ASCII
-	return metadata.AppendToOutgoingContext(ctx, queuepb.MarkersHeader, string(encoded))
 }
 
 // jobSince returns the ID that the key of a job has held at any time since a revision, or 0. It fails if the key does not
@@ -136,7 +85,7 @@ func jobSince(ctx context.Context, s coord.Store, key string, revision int64) (i
 		return 0, err
 	}
 	if pair := kv.First(read[0]); pair != nil || now == revision {
-		return number(pair.GetValue()), nil
+		return queueplan.Number(string(pair.GetValue())), nil
 	}
 
 	stream, err := s.Watch.Watch(ctx)
@@ -153,7 +102,8 @@ func jobSince(ctx context.Context, s coord.Store, key string, revision int64) (i
 		case r.Canceled:
 			return 0, errTooLate
 		case len(r.Events) > 0: // a deletion has no value, but a previous one
-			if id := cmp.Or(number(r.Events[0].Kv.Value), number(r.Events[0].PrevKv.GetValue())); id != 0 {
+			value := cmp.Or(string(r.Events[0].Kv.Value), string(r.Events[0].PrevKv.GetValue()))
+			if id := queueplan.Number(value); id != 0 {
 				return id, nil
 			}
 			return 0, errTooLate

@@ -1,0 +1,69 @@
+package gate
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/state"
+)
+
+// A Plan is a command from which the state computes a transaction.
+type Plan struct {
+	Kind    state.Kind
+	Command proto.Message
+
+	// Outline passes the checks in place of that transaction, which is not known before the command is applied.
+	Outline *pb.TxnRequest
+
+	// Request is equal for the attempts of one request; see Writes.ProposeOnce.
+	Request []byte
+}
+
+// Plans proposes plans. Metrics, usage and the audit log show them as calls of Txn.
+type Plans struct {
+	gate *Gate
+	txn  *Method
+}
+
+// NewPlans returns the Plans of a gate.
+func NewPlans(c *Calls) *Plans { return &Plans{c.gate, c.Method(pb.KV_ServiceDesc.ServiceName, "Txn")} }
+
+func (ps *Plans) newWrite(p Plan) (*Write, error) {
+	encoded, err := proto.Marshal(p.Command)
+	w := &Write{command: state.Command{Kind: p.Kind, Request: p.Outline, Encoded: encoded}, size: len(encoded), sent: p.Request, began: time.Now()}
+	ps.gate.Writes.estimate(w)
+	return w, err
+}
+
+// Propose is Writes.ProposeOnce for a plan. It returns the response, or a status.
+func (ps *Plans) Propose(ctx context.Context, p Plan) (proto.Message, error) {
+	w, err := ps.newWrite(p)
+	if err != nil {
+		return nil, err
+	}
+	ps.txn.started.Inc()
+	ps.txn.received.Inc()
+	out, err := ps.gate.Writes.propose(ctx, w)
+
+	call := Messages{Request: p.Outline, RequestBytes: w.size, User: w.User()}
+	switch {
+	case out.Planned != nil:
+		call.Request, call.Response = out.Planned.Request, out.Planned.Response
+	case err == nil: // a repetition, which has written nothing
+		call.Request = new(pb.TxnRequest)
+	}
+	clients := ps.gate.Clients
+	cost := usage.Call{Meter: clients.Meter(clients.Of(ctx), KeyOf(p.Outline)), Received: w.size, Writes: len(out.Events) > 0}
+	return out.Response, ps.txn.End(ctx, w.began, err, cost, func() Messages { return call })
+}
+
+// IsRepetition reports whether the cluster has a record of the call's request ID. It proposes nothing.
+func (ps *Plans) IsRepetition(ctx context.Context, p Plan) bool {
+	w, err := ps.newWrite(p)
+	w.mayWait = true
+	return err == nil && ps.gate.Writes.admitRepetition(ctx, w)
+}

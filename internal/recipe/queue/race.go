@@ -1,0 +1,186 @@
+package queue
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// race executes commands where the store cannot. The host reads the queue, runs the planner, and sends its transaction, which fails
+// if another host has changed the queue in between. The commands of one host wait in lines, so that they do not compete with each
+// other, and those of one caller share a transaction.
+type race struct {
+	enqueues line[*enqueueCall]
+	claims   line[*claimCall]
+
+	// Owned by the goroutine of claims.
+	cursor int64
+	misses int
+}
+
+type enqueueCall struct {
+	call
+	command *queuepb.EnqueueCommand
+	added   queueplan.Added
+}
+
+// raceToAdd appends a job. It races with other hosts until it succeeds.
+func (q *queue) raceToAdd(ctx context.Context, c Caller, p Put) (Added, error) {
+	execute := func(ctx context.Context, c Caller, command *queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
+		r := &enqueueCall{call: newCall(ctx, c), command: command}
+		q.race.enqueues.add(q.module, r)
+		if err := r.wait(); err != nil {
+			return nil, err
+		}
+		return &queuepb.PutResponse{Id: r.added.ID, Duplicate: r.added.Duplicate}, nil
+	}
+	r, err := q.add(ctx, c, p.encode(), false, execute)
+	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
+}
+
+// enqueueRound adds the jobs of the first caller that fit into one transaction.
+func (q *queue) enqueueRound(_ context.Context, requests []*enqueueCall) []*enqueueCall {
+	ctx, cancel := q.module.writeContext()
+	defer cancel()
+	var commands []*queuepb.EnqueueCommand
+	ops, bytes := 0, 0
+	batch, rest := split(requests, func(r *enqueueCall) bool {
+		if r.Key != requests[0].Key {
+			return false
+		}
+		ops += len(queueplan.EnqueueOutline(r.command).Success)
+		bytes += len(r.command.Job.Body) + len(r.command.Job.Key)
+		if ops > batchOpsMax || bytes > batchBytesMax || len(commands) == batchOpsMax {
+			return false
+		}
+		commands = append(commands, r.command)
+		return true
+	})
+
+	results, err := q.commitJobs(ctx, batch[0].Store, commands)
+	for i, r := range batch {
+		switch {
+		case err != nil:
+			r.finish(err)
+		case results[i].Refusal != nil:
+			r.finish(results[i].Refusal)
+		default:
+			r.added = results[i]
+			r.finish(nil)
+		}
+	}
+	return rest
+}
+
+func (q *queue) commitJobs(ctx context.Context, s coord.Store, commands []*queuepb.EnqueueCommand) ([]queueplan.Added, error) {
+	for {
+		txn, results, err := queueplan.Enqueue(readerOf(ctx, s), q.Keys, commands...)
+		if txn == nil {
+			return results, err
+		}
+		if written, err := s.KV.Txn(ctx, txn); err != nil || written.Succeeded {
+			return results, err
+		}
+	}
+}
+
+type claimCall struct {
+	call
+	command *queuepb.ClaimCommand // has one claimant
+	claims  []*queuepb.Claim      // empty if no job is free
+}
+
+// raceToClaim executes the command of one worker. It races with other hosts until it succeeds, or no job is free.
+func (q *queue) raceToClaim(ctx context.Context, c Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+	r := &claimCall{call: newCall(ctx, c), command: command}
+	q.race.claims.add(q.module, r)
+	if err := r.wait(); err != nil {
+		return nil, err
+	}
+	return &queuepb.ClaimResponse{Claims: r.claims}, nil
+}
+
+// missesMax limits the consecutive searches that find none of the jobs which the counts have promised. Usually
+// other hosts were faster, but keys that were put into the queue by hand would have the same effect forever.
+const missesMax = 5
+
+// claimRound claims jobs for the first workers of the first caller.
+func (q *queue) claimRound(_ context.Context, requests []*claimCall) []*claimCall {
+	ctx, cancel := q.module.writeContext()
+	defer cancel()
+	first := requests[0]
+	command := &queuepb.ClaimCommand{Time: first.command.Time}
+	batch, _ := split(requests, func(r *claimCall) bool { return r.Key == first.Key })
+	for _, r := range batch[:min(len(batch), queueplan.ClaimantsMax)] {
+		command.Claimants = append(command.Claimants, r.command.Claimants...)
+	}
+
+	f := newFinder(ctx, first.Store, q.Keys)
+	f.Cursor = q.race.cursor
+	p, err := queueplan.Claim(f, command)
+	q.race.cursor = f.Cursor
+	switch {
+	case err != nil:
+		return finishCaller(requests, err)
+	case len(p.Txn.Success) == 0 && f.Free > 0 && q.race.misses < missesMax:
+		q.race.misses++
+		return requests
+	}
+	q.race.misses = 0
+	if len(p.Txn.Success) == 0 {
+		return finishAll(requests, nil)
+	}
+
+	written, err := first.Store.KV.Txn(coord.WithQuotaReserve(ctx), p.Txn)
+	if err != nil {
+		return finishCaller(requests, err) // claims that were written nevertheless will expire
+	}
+	for i, claim := range p.Claims(written) {
+		if claim != nil {
+			batch[i].claims = []*queuepb.Claim{claim}
+			batch[i].finish(nil)
+		}
+	}
+	return slices.DeleteFunc(requests, (*claimCall).isFinished)
+}
+
+// writeContext returns the context of a write for several requests. It outlasts the module, so that a host that is stopping still
+// delivers the result.
+func (m *Module) writeContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(m.ctx), callTimeout)
+}
+
+func newFinder(ctx context.Context, s coord.Store, k queueplan.Keys) *queueplan.Finder {
+	const fanOut = 32 // the counts of a step fit into one transaction
+	return &queueplan.Finder{Read: readerOf(ctx, s), Keys: k, FanOut: fanOut}
+}
+
+// readerOf returns a linearizable reader of a store.
+func readerOf(ctx context.Context, s coord.Store) queueplan.Reader {
+	return func(ranges ...queueplan.Range) ([]queueplan.Result, error) {
+		ops := make([]kv.Op, len(ranges))
+		for i, r := range ranges {
+			ops[i] = opOf(r)
+		}
+		responses, _, err := kv.Read(ctx, s, ops...)
+		results := make([]queueplan.Result, len(responses))
+		for i, r := range responses {
+			results[i].Count = r.Count
+			for _, pair := range r.Kvs {
+				value := func() ([]byte, error) { return pair.Value, nil }
+				results[i].Pairs = append(results[i].Pairs, queueplan.Pair{Key: string(pair.Key), Modified: pair.ModRevision, Value: value})
+			}
+		}
+		return results, err
+	}
+}
+
+func opOf(r queueplan.Range) kv.Op {
+	return kv.Range(&pb.RangeRequest{Key: []byte(r.Key), RangeEnd: []byte(r.End), Limit: r.Limit, CountOnly: r.Limit == 0, KeysOnly: r.KeysOnly})
+}

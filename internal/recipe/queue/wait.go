@@ -1,0 +1,180 @@
+package queue
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// A waitingRoom holds the workers of a host until jobs are free for them.
+//
+// If each idle worker watched the queue, one job would wake thousands of them, and each would send a command. So the workers of a host
+// share one watch and one count, and only as many get a turn as jobs are free. A worker then claims its job itself, so that a slow one
+// delays no other.
+type waitingRoom struct {
+	line   line[*turnCall]
+	reader atomic.Pointer[string] // the last caller whose permission was checked
+	turns  atomic.Int64           // those that have not ended, and for which a job is reserved
+	missed atomic.Bool            // a turn has found no job, so the counts may be wrong
+
+	changes *changes // nil unless workers have waited; owned by the goroutine of the line
+}
+
+type turnCall struct {
+	call
+	arrived, deadline time.Time
+	hasTurn           bool
+}
+
+// awaitTurn waits until a job is probably free for a worker, for up to wait since its arrival. The turn ends with ctx.
+func (q *queue) awaitTurn(ctx context.Context, c Caller, arrived time.Time, wait time.Duration) (hasTurn bool, _ error) {
+	// A round reads the queue with the credentials of its first worker, so the others could otherwise learn that it is empty.
+	if checked := q.waiting.reader.Load(); checked == nil || *checked != c.Key {
+		if err := q.checkReader(ctx, c.Store); err != nil {
+			return false, err
+		}
+		q.waiting.reader.Store(&c.Key)
+	}
+	r := &turnCall{call: newCall(ctx, c), arrived: arrived, deadline: arrived.Add(wait)}
+	q.waiting.line.add(q.module, r)
+	if err := r.wait(); err != nil {
+		return false, err
+	}
+	return r.hasTurn, nil
+}
+
+// checkReader returns an error unless a caller may read the queue.
+func (q *queue) checkReader(ctx context.Context, s coord.Store) error {
+	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(q.Last()), Serializable: q.module.member != nil})
+	return err
+}
+
+// turnRound gives as many workers a turn as jobs are free, and then waits for a change.
+func (q *queue) turnRound(untilWoken context.Context, workers []*turnCall) []*turnCall {
+	room := &q.waiting
+	room.changes.forget()
+	began, reserved := time.Now(), room.turns.Load()
+	free, revision, err := q.countFree(workers[0].Store)
+	switch {
+	case q.module.ctx.Err() != nil:
+		return finishAll(workers, errStopping)
+	case err != nil:
+		return finishCaller(workers, err)
+	}
+
+	slices.SortStableFunc(workers, func(a, b *turnCall) int { return a.arrived.Compare(b.arrived) }) // one that has missed keeps its place
+	var rest []*turnCall
+	for i, r := range workers {
+		isLate := !began.Before(r.deadline)
+		// A reserved job may already be claimed, and so be missing twice. That must not end a take.
+		if r.hasTurn = int64(i) < free-reserved || (isLate && free > 0); r.hasTurn {
+			room.turns.Add(1)
+			context.AfterFunc(r.ctx, room.endTurn)
+		}
+		if r.hasTurn || isLate {
+			r.finish(nil)
+		} else {
+			rest = append(rest, r)
+		}
+	}
+	if len(rest) > 0 {
+		next := slices.MinFunc(rest, func(a, b *turnCall) int { return a.deadline.Compare(b.deadline) })
+		waiting, cancel := context.WithDeadline(untilWoken, next.deadline)
+		defer cancel()
+		q.awaitChange(waiting, rest[0].Store, revision)
+	}
+	return rest
+}
+
+func (room *waitingRoom) endTurn() {
+	room.turns.Add(-1)
+	room.line.wake()
+}
+
+// countFree returns the number of free jobs (Q1). It is only a hint, unless it is 0.
+func (q *queue) countFree(s coord.Store) (free, revision int64, err error) {
+	ctx, cancel := context.WithTimeout(q.module.ctx, callTimeout)
+	defer cancel()
+	count := func(local bool) {
+		ops := []kv.Op{opOf(q.Count(queueplan.Jobs)), opOf(q.Count(queueplan.Claims)), opOf(q.Count(queueplan.Delays))}
+		for _, op := range ops {
+			op.GetRequestRange().Serializable = local
+		}
+		var r []*pb.RangeResponse
+		if r, revision, err = kv.Read(ctx, s, ops...); err == nil {
+			free = queueplan.Reading{{Count: r[0].Count}, {Count: r[1].Count}, {Count: r[2].Count}}.Free()
+		}
+	}
+	if q.module.member != nil {
+		count(true)
+	}
+	if free == 0 {
+		count(false)
+	}
+	if !q.waiting.missed.Swap(false) || free == 0 {
+		return free, revision, err
+	}
+
+	// Keys that were written by hand count as jobs too, and would cause turns forever.
+	found, err := newFinder(ctx, s, q.Keys).Find(1)
+	if len(found) == 0 {
+		q.waiting.missed.Store(true)
+		free = 0
+	}
+	return free, revision, err
+}
+
+// changes is a watch for events that may free a job. It outlasts a round, since opening it costs more than a take.
+type changes struct {
+	seen chan struct{} // capacity 1
+	ctx  context.Context
+	stop context.CancelFunc
+}
+
+// forget discards the events so far, which the next read includes. c may be nil.
+func (c *changes) forget() {
+	if c == nil {
+		return
+	}
+	select {
+	case <-c.seen:
+	default:
+	}
+}
+
+// awaitChange returns when a job may have become free after a revision, or when ctx ends.
+func (q *queue) awaitChange(ctx context.Context, s coord.Store, revision int64) {
+	c := q.waiting.changes
+	if c == nil || c.ctx.Err() != nil {
+		c = &changes{seen: make(chan struct{}, 1)}
+		c.ctx, c.stop = context.WithCancel(q.module.ctx)
+		notify := func(*pb.WatchResponse) bool { wake.Up(c.seen); return false }
+		q.module.start(func() {
+			defer c.stop()
+			kv.AwaitResponse(c.ctx, s, revision, notify,
+				kv.Changes(q.Folder(queueplan.Jobs), pb.WatchCreateRequest_NODELETE),
+				kv.Changes(q.Folder(queueplan.Claims), pb.WatchCreateRequest_NOPUT),
+				kv.Changes(q.Folder(queueplan.Delays), pb.WatchCreateRequest_NOPUT))
+		})
+		q.waiting.changes = c
+	}
+	select {
+	case <-c.seen:
+	case <-c.ctx.Done():
+	case <-ctx.Done():
+	}
+}
+
+func (room *waitingRoom) stopWatching() {
+	if room.changes != nil {
+		room.changes.stop()
+	}
+}

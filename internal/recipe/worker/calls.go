@@ -1,0 +1,167 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
+)
+
+// send makes a request by gRPC, or by HTTP where that service is missing. A rejection is an *apiclient.Error in both cases.
+func send(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) error {
+	if conn.PrefersGRPC(ctx) {
+		if err := byGRPC(); !queue.LacksService(err) {
+			return asRejection(err)
+		}
+		conn.NoteLackOfService()
+	}
+	return byHTTP()
+}
+
+// asRejection returns the error that the route would have caused, unless the error may have another source than a server.
+func asRejection(err error) error {
+	s := coord.StatusOf(err)
+	if err == nil || (failover.Transient(err) && !failover.Misdirected(err) && !strings.HasPrefix(s.Message(), "kvorum: ")) {
+		return rpctypes.Error(err)
+	}
+	return &apiclient.Error{Response: apiclient.Response{Status: coord.HTTPStatusOf(err)}, Message: s.Message(), Code: s.Code()}
+}
+
+// StatusOf returns the HTTP status of a rejected request, or 0.
+func StatusOf(err error) int {
+	if rejected, ok := errors.AsType[*apiclient.Error](err); ok {
+		return rejected.Status
+	}
+	return 0
+}
+
+// A takeID identifies the attempts of one take, so that a claim whose response is lost is delivered to the next attempt.
+type takeID struct {
+	text         string
+	isRepetition bool // an attempt has ended without a result
+}
+
+// take makes one attempt. It returns nil if no job is waiting.
+func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *Job, _ error) {
+	if !id.isRepetition {
+		id.text = requestid.New()
+	}
+	ctx = failover.PreferLeader(ctx)
+	timeout := wait + w.Conn.Timeout
+	byGRPC := func() error {
+		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, requestid.Header, id.text), timeout)
+		defer cancel()
+		if id.isRepetition {
+			ctx = metadata.AppendToOutgoingContext(ctx, requestid.RepetitionHeader, "1")
+		}
+		sent := time.Now()
+		r, err := queuepb.NewQueuesClient(w.Conn.Store.Conn).Take(ctx, &queuepb.TakeRequest{
+			Queue: w.Queue, Worker: &queuepb.Worker{Ttl: int64(w.TTL), Name: w.name}, Wait: int64(wait),
+		})
+		if r.GetReceipt() != "" {
+			j = &Job{ID: r.Id, Attempt: r.Attempt, Body: r.Body, receipt: r.Receipt, claimed: sent.Add(time.Duration(r.Waited))}
+		}
+		return err
+	}
+	byHTTP := func() error {
+		r, err := w.Conn.API.Do(ctx, apiclient.Request{
+			Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: timeout,
+			Query:      url.Values{"ttl": {w.TTL.String()}, "wait": {wait.String()}, "worker": {w.name}},
+			Header:     http.Header{http.CanonicalHeaderKey(requestid.Header): {id.text}},
+			Idempotent: !w.Drain, // where the ID is ignored, a claim whose response is lost expires
+		})
+		if err != nil || r.Status == http.StatusNoContent {
+			return err
+		}
+		number := func(header string) int64 {
+			n, _ := strconv.ParseInt(r.Header.Get(header), 10, 64)
+			return n
+		}
+		j = &Job{
+			ID: number(queue.HeaderJob), Attempt: number(queue.HeaderAttempt), Body: r.Body, receipt: r.Header.Get(queue.HeaderReceipt),
+			claimed: r.Sent.Add(time.Duration(number(queue.HeaderWaited)) * time.Millisecond),
+		}
+		return nil
+	}
+	err := send(ctx, w.Conn, byGRPC, byHTTP)
+	id.isRepetition = failover.Transient(err)
+	return j, err
+}
+
+// onClaim sends a request that concerns the claim of a job. It returns tenure.ErrGone if that has ended.
+func (w *Worker) onClaim(
+	ctx context.Context, j *Job, byGRPC func(context.Context, queue.Receipt) error, byHTTP apiclient.Request,
+) (r apiclient.Response, _ error) {
+	ctx = failover.PreferLeader(ctx)
+	byHTTP.Path, byHTTP.Idempotent = "queues/"+w.Queue+"/claims/"+j.receipt+byHTTP.Path, true
+	byHTTP.Timeout = min(w.Conn.Timeout, w.TTL/3) // leaves time for another member before the claim expires
+	err := send(ctx, w.Conn, func() error {
+		receipt, err := queue.ParseReceipt(j.receipt)
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, w.Conn.Timeout) // the pool leaves a member that hangs
+		defer cancel()
+		return byGRPC(ctx, receipt)
+	}, func() (err error) {
+		r, err = w.Conn.API.Do(ctx, byHTTP)
+		return err
+	})
+	if StatusOf(err) == http.StatusGone {
+		err = tenure.ErrGone
+	}
+	return r, err
+}
+
+func (w *Worker) renew(ctx context.Context, j *Job) error {
+	_, err := w.onClaim(ctx, j, func(ctx context.Context, _ queue.Receipt) error {
+		r, err := queuepb.NewQueuesClient(w.Conn.Store.Conn).Renew(ctx, &queuepb.RenewRequest{Queue: w.Queue, Receipt: j.receipt})
+		if r.GetGone() {
+			return queue.ErrClaimGone
+		}
+		return err
+	}, apiclient.Request{Method: http.MethodPut})
+	return err
+}
+
+func (w *Worker) acknowledge(ctx context.Context, j *Job) error {
+	_, err := w.onClaim(ctx, j, func(ctx context.Context, r queue.Receipt) error {
+		return queue.Acknowledge(ctx, w.Conn.Store, w.Queue, r)
+	}, apiclient.Request{Method: http.MethodDelete})
+	return err
+}
+
+func (w *Worker) release(ctx context.Context, j *Job, how queue.Release) (released queue.Released, _ error) {
+	query := url.Values{"error": {how.Error}}
+	if how.Delay != queue.BackOff {
+		query.Set("delay", how.Delay.String())
+	}
+	if how.Interrupted {
+		query.Set("interrupted", "true")
+	}
+	r, err := w.onClaim(ctx, j, func(ctx context.Context, r queue.Receipt) (err error) {
+		released, err = queue.ReleaseAt(ctx, w.Conn.Store, w.Queue, r, how)
+		return err
+	}, apiclient.Request{Method: http.MethodPost, Path: "/release", Query: query})
+	if len(r.Body) > 0 {
+		err = cmp.Or(err, json.Unmarshal(r.Body, &released))
+	}
+	return released, err
+}

@@ -1,0 +1,126 @@
+package state
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/state/internal/mvcc"
+)
+
+// The commands of queues contain no transaction, but what package queueplan needs to compute one from the current keys. That
+// transaction is then applied like a client's; see docs/decisions/0033-queues.md.
+
+// queueFanOut is the queueplan.Finder.FanOut of commands. Counts need no round trip here, so a small one does the least work.
+const queueFanOut = 4
+
+func (b *batch) enqueue(c *queuepb.EnqueueCommand) (Outcome, error) {
+	txn, results, err := queueplan.Enqueue(queueReader(b.keys.View(), b.access), queueplan.Keys(c.Prefix), c)
+	if err != nil {
+		return refused(err)
+	}
+	added := results[0]
+	if added.Refusal != nil {
+		return refuse(added.Refusal), nil
+	}
+
+	b.recordFact(added.ID)
+	o, err := b.planned(txn)
+
+	if o.Planned != nil {
+		o.Response = &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate}
+	}
+	return o, err
+}
+
+func (r *replay) enqueue(*queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
+	return &queuepb.PutResponse{Id: r.fact(), Duplicate: true}, nil
+}
+
+func (b *batch) claim(c *queuepb.ClaimCommand) (Outcome, error) {
+	if len(c.Claimants) > queueplan.ClaimantsMax {
+		return refuse(fault.Malformed), nil
+	}
+	finder := queueplan.Finder{Read: queueReader(b.keys.View(), b.access), Keys: queueplan.Keys(c.Prefix), FanOut: queueFanOut}
+	p, err := queueplan.Claim(&finder, c)
+	if err != nil {
+		return refused(err)
+	}
+
+	b.recordFlag(p.Incomplete)
+	b.recordFact(int64(len(p.Receipts)))
+	for _, receipt := range p.Receipts {
+		b.recordFact(receipt.ID)
+		b.recordFact(receipt.Seconds)
+		b.recordFact(receipt.Random)
+	}
+	o, err := b.planned(p.Txn)
+
+	if o.Planned != nil {
+		o.Response = &queuepb.ClaimResponse{Claims: p.Claims(o.Planned.Response), Incomplete: p.Incomplete, Recorded: b.recording}
+	}
+	return o, err
+}
+
+// claim reads the current keys instead of their history, since a claim that has ended must not be delivered.
+func (r *replay) claim(c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+	response := &queuepb.ClaimResponse{Incomplete: r.fact() != 0, Recorded: true, Repeated: true}
+	for range min(r.fact(), queueplan.ClaimantsMax) {
+		receipt := queueplan.Receipt{ID: int64(uint64(r.fact()) % queueplan.IDEnd), Seconds: r.fact(), Random: r.fact()}
+		claim, err := queueplan.Recall(queueReader(r.keys, r.access), queueplan.Keys(c.Prefix), receipt)
+		if err != nil {
+			return nil, err
+		}
+		response.Claims = append(response.Claims, claim)
+	}
+	return response, nil
+}
+
+// planned applies a transaction, which may be nil. The outcome has Planned if it needs a response.
+func (b *batch) planned(txn *pb.TxnRequest) (Outcome, error) {
+	if txn == nil {
+		txn = new(pb.TxnRequest)
+	}
+	o, err := b.txn(txn)
+	if o.Refusal == fault.LeaseNotFound { // that refusal would be recorded, and the host could not try another lease
+		o.Refusal = queueplan.ErrLeaseGone
+	}
+	if response, ok := o.Response.(*pb.TxnResponse); ok {
+		o.Planned = &queueplan.Executed{Request: txn, Response: response}
+	}
+	return o, err
+}
+
+// queueReader returns a reader of the keys with the permissions of a principal.
+func queueReader(keys mvcc.View, access Access) queueplan.Reader {
+	return func(ranges ...queueplan.Range) ([]queueplan.Result, error) {
+		results := make([]queueplan.Result, len(ranges))
+		for i, q := range ranges {
+			span, result := Span{Key: []byte(q.Key), End: []byte(q.End)}, &results[i]
+			if q.Key == q.End {
+				continue
+			}
+			if err := access.Read(span.Key, span.End); err != nil {
+				return nil, err
+			}
+			add := func(key string, p mvcc.Pair) bool {
+				result.Pairs = append(result.Pairs, queueplan.Pair{Key: key, Modified: int64(p.Mod), Value: p.Value})
+				return int64(len(result.Pairs)) < q.Limit
+			}
+			if q.End == "" {
+				if p := keys.Get(span.Key); p.Exists() {
+					result.Count = 1
+					add(q.Key, p)
+				}
+				continue
+			}
+			result.Count = int64(keys.Count(span))
+			if n := min(result.Count, q.Limit); n > 0 {
+				result.Pairs = make([]queueplan.Pair, 0, n)
+				keys.Ascend(q.Key, q.End)(add)
+			}
+		}
+		return results, nil
+	}
+}
