@@ -94,7 +94,7 @@ func (p *ClaimPlan) Claims(response *pb.TxnResponse) (claims []*queuepb.Claim) {
 // ClaimOutline returns a transaction that needs about as much space, and the same permissions, as any plan of a command.
 func ClaimOutline(c *queuepb.ClaimCommand) *pb.TxnRequest {
 	k := Keys(c.Prefix)
-	outline := ifUnchanged(k.Last(), 0)
+	outline := k.outline()
 	for i, claimant := range c.Claimants {
 		record := Record{enqueued: FormatTime(c.Time), taken: FormatTime(c.Time), worker: string(claimant.Name)}
 		claim := &queuepb.Claim{Receipt: Receipt{IDEnd, claimant.Seconds, claimant.Random}.String(), Job: record.Encode()}

@@ -71,21 +71,21 @@ func Enqueue(read Reader, k Keys, commands ...*queuepb.EnqueueCommand) (*pb.TxnR
 	if accepted == nil {
 		return nil, results, nil
 	}
-	return k.advance(modified, last, accepted), results, nil
+	return ifUnchanged(k.Last(), modified, k.advance(last, accepted)...), results, nil
 }
 
 // EnqueueOutline returns a transaction that needs as much space, and the same permissions, as any plan of a command.
 func EnqueueOutline(c *queuepb.EnqueueCommand) *pb.TxnRequest {
 	k := Keys(c.Prefix)
 	if c.OnlyKnown {
-		return ifUnchanged(k.Last(), 0)
+		return k.outline()
 	}
-	return k.advance(0, IDEnd, k.appendJob(nil, c, IDEnd))
+	return k.outline(k.advance(IDEnd, k.appendJob(nil, c, IDEnd))...)
 }
 
-// advance returns the transaction that sets the counter, and writes the jobs up to it.
-func (k Keys) advance(modified, last int64, jobs []*pb.RequestOp) *pb.TxnRequest {
-	return ifUnchanged(k.Last(), modified, append([]*pb.RequestOp{put(k.Last(), strconv.AppendInt(nil, last, 10), 0)}, jobs...)...)
+// advance returns the operations that set the counter, and write the jobs up to it.
+func (k Keys) advance(last int64, jobs []*pb.RequestOp) []*pb.RequestOp {
+	return append([]*pb.RequestOp{put(k.Last(), strconv.AppendInt(nil, last, 10), 0)}, jobs...)
 }
 
 func (k Keys) appendJob(ops []*pb.RequestOp, c *queuepb.EnqueueCommand, id int64) []*pb.RequestOp {

@@ -141,3 +141,10 @@ func ifUnchanged(key string, modified int64, ops ...*pb.RequestOp) *pb.TxnReques
 	unchanged := &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: modified}}
 	return &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: ops}
 }
+
+// outline returns a transaction that reads the queue. Its condition always holds, since a quota counts only the branch that would run.
+func (k Keys) outline(ops ...*pb.RequestOp) *pb.TxnRequest {
+	txn := ifUnchanged(k.Last(), -1, ops...)
+	txn.Compare[0].Result = pb.Compare_GREATER
+	return txn
+}
