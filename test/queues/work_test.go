@@ -42,6 +42,23 @@ func TestWork_AcknowledgesRetriesAndSurvivesKill(t *testing.T) {
 	s.Start("queues").Ends(0, `\nq .* 2\n$`)
 }
 
+func TestWork_ReleasesAJobWhoseCommandExitsCleanlyAfterASignal(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	u := cluster.Start(t, cluster.Options{}).User()
+	u.Run("enqueue q job --attempts 1")
+	for _, row := range []struct{ flag, output, counts string }{
+		{"", "the job is available again", `"waiting":1,"claimed":0,"delayed":0,"dead":0`},
+		{"--finish-wait 100ms", "^$", `"waiting":0,"claimed":0,"delayed":0,"dead":0`},
+	} {
+		w := u.Start("work q "+row.flag+" -- sh -c", "trap 'exit 0' TERM; echo runs; sleep 600 & wait")
+		w.Line("^runs$")
+		w.Signal(syscall.SIGTERM)
+		w.Ends(0, row.output)
+		u.Want("GET queues/q", "", 200, row.counts)
+	}
+}
+
 func TestWork_RenewsClaimOfLongJob(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
