@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
@@ -35,11 +34,11 @@ func send(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) 
 	return byHTTP()
 }
 
-// asRejection returns the error that the route would have caused, unless the error may have another source than a server.
+// asRejection turns the rejection by a server into the error that its route would have caused.
 func asRejection(err error) error {
 	s := coord.StatusOf(err)
-	if err == nil || (failover.Transient(err) && !failover.Misdirected(err) && !strings.HasPrefix(s.Message(), "kvorum: ")) {
-		return rpctypes.Error(err)
+	if !strings.HasPrefix(s.Message(), "kvorum: ") && !strings.HasPrefix(s.Message(), "etcdserver: ") {
+		return err
 	}
 	return &apiclient.Error{Response: apiclient.Response{Status: coord.HTTPStatusOf(err)}, Message: s.Message(), Code: s.Code()}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
@@ -82,6 +84,7 @@ func (w *Worker) loop(ctx context.Context) error {
 		wait = 0
 	}
 	for w.streak.wait(ctx) {
+		isFirst := !id.isRepetition
 		j, err := w.take(ctx, &id, wait)
 		switch {
 		case j != nil:
@@ -90,6 +93,7 @@ func (w *Worker) loop(ctx context.Context) error {
 				return err
 			}
 		case ctx.Err() != nil:
+		case isFirst && isInterruption(err):
 		case failover.Transient(err) && !w.Drain:
 			if w.outage.Add(err) {
 				w.Logf("cannot take jobs, retrying: %v", err)
@@ -102,6 +106,11 @@ func (w *Worker) loop(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// isInterruption reports whether a call has only met an election or a member that stops, so that one repetition will probably succeed.
+func isInterruption(err error) bool {
+	return StatusOf(err) == http.StatusServiceUnavailable || status.Code(err) == codes.Unavailable
 }
 
 func (w *Worker) recovered() {
