@@ -115,6 +115,7 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		"export /c/", "apply DIR/in.yaml /applied/", "apply DIR/in.yaml /applied/ --dry-run",
 		"cp /c/ /copy/", "cp /c/a /copied", "cp /c/ /far/ --dest=ENDPOINT --dest-user=USER:pw", "mv /moved/ /there/",
 		"apply DIR/in.yaml /r/ -m why", "release list /r/", "release show /r/", "release diff /r/", "release rollback /r/ 1",
+		"release stages /r/", "release stages /r/ none",
 		"sync /c/ DIR/out --once", "machines /c/",
 		"register web 10.0.0.1:80 --id=n1 --no-check --also=/lb/{id}=x -- true", "register web :80 --id=n3 -- true",
 		"drain web/n2", "services web",

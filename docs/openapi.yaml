@@ -857,11 +857,13 @@ paths:
         - {name: ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: TTL of the claim; default 30 s.}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
         - {name: worker, in: query, schema: {type: string}, description: Describes the client.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. A repetition with it gets the same claim, unless that has ended.'}
       responses:
         "200":
           description: The job.
           headers:
             Kvorum-Attempt: {schema: {type: integer, format: int64}, description: Counts from 1.}
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
             Kvorum-Job: {schema: {type: integer, format: int64}, description: ID of the job.}
             Kvorum-Receipt: {schema: {type: string}, description: Identifies the claim.}
             Kvorum-Waited-Ms: {schema: {type: integer, format: int64}, description: The TTL began no earlier than this long after the request.}
@@ -1038,17 +1040,17 @@ paths:
     post:
       operationId: releaseEdit
       tags: [releases]
-      summary: Change one key with a release
+      summary: Change keys with a release
       x-permission: [readwrite --releases /FOLDER/, readwrite /FOLDER/ --prefix]
       x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
-        - {name: stages, in: query, schema: {type: string}, description: 'Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded.'}
+        - {name: stages, in: query, schema: {type: string}, description: 'Such as 1:manual,100%, or none. Default: the folder''s own. The member runs them after it has responded.'}
         - {name: tolerate, in: query, schema: {type: string}, description: 'How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.'}
         - {name: validate, in: query, schema: {type: boolean}, description: 'Reject a .json, .yaml or .toml value that does not parse.'}
         - {name: repeat, in: query, schema: {type: integer, format: int64}, description: 'Ignore the body, and repeat this interrupted release, by default with its stages.'}
       requestBody:
-        content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseEdit'}}}
+        content: {application/json: {schema: {$ref: '#/components/schemas/HttpapiEdit'}}}
       responses:
         "200":
           description: The new release.
@@ -1075,6 +1077,25 @@ paths:
           headers:
             Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseFolders'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/forecast:
+    post:
+      operationId: forecastRelease
+      tags: [releases]
+      summary: Find the machines of each stage of an edit, or a rollout in which it has failed
+      x-permission: [read --releases /FOLDER/, read /FOLDER/ --prefix]
+      x-consistency: linearizable
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: stages, in: query, schema: {type: string}, description: As for an edit.}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/HttpapiEdit'}}}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseForecast'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/owner:
     get:
@@ -1112,6 +1133,22 @@ paths:
         "409":
           description: A rollout is running, or the folder has changed.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/stages:
+    put:
+      operationId: setFolderStages
+      tags: [releases]
+      summary: Set or remove a folder's own stages
+      x-permission: [readwrite --releases /FOLDER/]
+      x-consistency: write
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: stages, in: query, required: true, schema: {type: string}, description: 'Such as 1:manual,100%. The value none removes them.'}
+        - {name: tolerate, in: query, schema: {type: string}, description: 'How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.'}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseFolderStages'}}}
         default: {$ref: '#/components/responses/Error'}
   /revision:
     get:
@@ -1858,6 +1895,14 @@ components:
         own_ca: {type: boolean}
         swapped: {type: integer, format: int64}
         sync_ms: {type: number}
+    HttpapiEdit:
+      type: object
+      properties:
+        key: {type: string, format: byte}
+        message: {type: string}
+        plan: {allOf: [{$ref: '#/components/schemas/PlanRequest'}], description: 'Instead of key and value: a request for POST /plan. The revision is then that of its response.'}
+        revision: {type: integer, format: int64, description: 'Proceed only if the key was last changed at this revision; 0: if it does not exist.'}
+        value: {type: string, format: byte}
     KeyPage:
       type: object
       required: [revision, total, keys, offset, entries]
@@ -2129,11 +2174,13 @@ components:
         approvals: {type: array, items: {$ref: '#/components/schemas/ReleaseApproval'}, description: Of its manual stages.}
         author: {type: string}
         changes: {type: integer, format: int64, description: The number of keys that differ from the previous release.}
+        course: {type: array, items: {$ref: '#/components/schemas/ReleaseStageCourse'}, description: The machines and the result of each stage.}
         keys: {type: integer, format: int64}
         message: {type: string}
         number: {type: integer, format: int64}
         previous: {type: integer, format: int64, description: 'The release that was current before it; 0: none.'}
         reason: {type: string, description: Why its rollout has ended early.}
+        repeats: {type: integer, format: int64, description: The failed release whose changes it has written without stages.}
         restores: {type: integer, format: int64, description: 'For a rollback: the release whose content it has.'}
         stages: {type: string, description: 'The stages of its rollout, with their times.'}
         status: {type: string, enum: [released, drift, running, failed, aborted, interrupted]}
@@ -2165,19 +2212,33 @@ components:
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/ReleaseChange'}, description: The first of them.}
         keys: {type: integer, format: int64, description: The number of keys that differ.}
-    ReleaseEdit:
+    ReleaseFailure:
       type: object
+      required: [release, machines, reason]
       properties:
-        key: {type: string, format: byte}
-        message: {type: string}
-        revision: {type: integer, format: int64, description: 'Proceed only if the key was last changed at this revision; 0: if it does not exist.'}
-        value: {type: string, format: byte}
+        machines: {type: array, items: {type: string}, description: 'Those on which it has failed, or else those that have tried it.'}
+        reason: {type: string}
+        release: {type: integer, format: int64}
+    ReleaseFolderStages:
+      type: object
+      required: [stages]
+      properties:
+        stages: {type: string, description: 'With their times, as in 1:manual,100%:30s.'}
+        tolerate: {type: string, description: How many selected machines may be absent after the first stage.}
     ReleaseFolders:
       type: object
       required: [folders, complete]
       properties:
         complete: {type: boolean, description: 'False if there are more than 1,000 folders.'}
         folders: {type: array, items: {$ref: '#/components/schemas/ReleaseListed'}}
+    ReleaseForecast:
+      type: object
+      required: [course, others, tags]
+      properties:
+        course: {type: array, items: {$ref: '#/components/schemas/ReleaseStageCourse'}}
+        failure: {allOf: [{$ref: '#/components/schemas/ReleaseFailure'}], description: 'Without stages: a rollout that has failed with these changes.'}
+        others: {allOf: [{$ref: '#/components/schemas/ReleaseStageCourse'}], description: The machines that no stage selects. They follow once all stages have passed.}
+        tags: {type: array, items: {type: string}, description: The first 20 tags by which a stage can select machines.}
     ReleaseListed:
       type: object
       required: [folder, abandoned, current, failed]
@@ -2187,6 +2248,7 @@ components:
         failed: {type: integer, format: int64, description: The number of machines that report an error for keys of the folder.}
         folder: {type: string}
         rollout: {type: integer, format: int64, description: The release that is being rolled out.}
+        staged: {type: boolean, description: It has stages of its own.}
     ReleaseMachineState:
       type: object
       required: [machine, target, selected, outcome, release]
@@ -2206,14 +2268,16 @@ components:
         current: {type: integer, format: int64, description: '0: none.'}
         releases: {type: array, items: {$ref: '#/components/schemas/Release'}, description: Newest first.}
         rollout: {allOf: [{$ref: '#/components/schemas/ReleaseProgress'}], description: 'The running rollout, if the caller may read the reports.'}
+        stages: {allOf: [{$ref: '#/components/schemas/ReleaseFolderStages'}], description: 'The folder''s own stages, if it has any.'}
         unfinished: {type: boolean, description: The folder contains only a part of the current release.}
     ReleaseOwner:
       type: object
       required: [folder, permitted]
       properties:
-        folder: {type: string, description: 'The innermost folder with releases, or the one that the parameter machines selects; empty if there is none.'}
+        folder: {type: string, description: 'The innermost folder with releases or stages, or the one that the parameter machines selects; empty if there is none.'}
         followed: {type: boolean, description: 'With the parameter machines: a machine reports on the key, or on keys below it.'}
         permitted: {type: boolean, description: The caller may publish its releases.}
+        staged: {type: boolean, description: The folder has stages of its own.}
     ReleaseProgress:
       type: object
       required: [release, stages, stage, observing, machines]
@@ -2232,6 +2296,16 @@ components:
         release: {$ref: '#/components/schemas/Release'}
         saved: {type: integer, format: int64, description: The release that was added to preserve edits made outside a release.}
         unchanged: {type: boolean, description: 'The current release already has this content, so none was added.'}
+    ReleaseStageCourse:
+      type: object
+      required: [stage, count, machines]
+      properties:
+        count: {type: integer, format: int64, description: The number of machines that it adds to those of the earlier stages.}
+        failed: {type: array, items: {type: string}, description: 'The first 20 machines that have failed in it, also those of earlier stages.'}
+        machines: {type: array, items: {type: string}, description: The first 20 of them.}
+        problem: {type: string, description: 'In a forecast: why the rollout would be rejected.'}
+        result: {type: string, enum: [passed, failed], description: Missing until the stage has ended.}
+        stage: {type: string, description: With its time.}
     ReleaseWithdrawal:
       type: object
       required: [release]

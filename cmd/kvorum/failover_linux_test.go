@@ -35,7 +35,7 @@ var failoverScripts = []string{
 	kvorum sync /f/ f --once; kvorum machines`,
 	`for n in 1 2; do echo "a: $n" | kvorum apply - /r/ --message m; done; kvorum release list /r/; kvorum release show /r/ 1
 	kvorum release diff /r/ 1 2; kvorum release rollback /r/ 1; says 'no rollout' kvorum release abort /r/
-	says 'no rollout' kvorum release approve /r/`,
+	says 'no rollout' kvorum release approve /r/; kvorum release stages /r/ 1`,
 	`id=$(kvorum lease grant 600 | cut -d' ' -f2); kvorum lease list; kvorum lease timetolive $id
 	kvorum lease keep-alive --once $id; kvorum lease revoke $id`,
 	`kvorum register web 127.0.0.1:1 --id n --no-check -- sh -c 'until kvorum drain web/n; do sleep 0.1; done'; kvorum services

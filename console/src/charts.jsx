@@ -7,7 +7,8 @@ import { Fragment, h, useLayoutEffect, useMemo, useRef, useState } from './preac
 const WIDTH = 900;
 const HEIGHT = 44;
 const LABEL_GAP = 8; // pixels
-const STEP = 3; // one point for three seconds, the highest of them, so that no peak is lost
+const POINTS = 300; // of a curve. Each is the highest of its seconds, so that no peak is lost
+const TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 300]; // seconds between the labels of the axis
 
 /**
  * A round number above a peak, so that the scale rests while the curve moves.
@@ -30,9 +31,10 @@ function ceiling(peak, least) {
 function runsOf(values, measured, top) {
   /** @type {{ x: string, y: string }[][]} */
   const runs = [[]];
-  const points = Math.ceil(values.length / STEP);
+  const step = Math.ceil(values.length / POINTS);
+  const points = Math.ceil(values.length / step);
   for (let i = 0; i < points; i++) {
-    const [from, to] = [i * STEP, (i + 1) * STEP];
+    const [from, to] = [i * step, (i + 1) * step];
     const part = values.slice(from, to).filter(v => v !== null);
     if (part.length) {
       const x = ((i / (points - 1)) * WIDTH).toFixed(1);
@@ -58,6 +60,32 @@ const areaOf = runs => runs.map(run => `M${run[0].x} ${HEIGHT}${segmentsOf(run)}
 
 const show = (value, unit) => (value === null ? '–' : unit === 'ms' ? milliseconds(value) : `${rounded(value)}/s`);
 
+/**
+ * Removes the seconds before the first measurement, so that the curves of a new member fill the width.
+ * @param {Record<string, any>} all
+ * @param {{ lines: string[] }[]} rows
+ */
+function sinceStart(all, rows) {
+  const values = all[rows[0].lines[0]];
+  const first = values.findIndex(v => v !== null);
+  const from = Math.min(first < 0 ? Infinity : first, values.length - 2);
+  const lines = rows.flatMap(row => row.lines).map(line => [line, all[line].slice(from)]);
+  return { ...all, ...Object.fromEntries(lines) };
+}
+
+/** @param {number} seconds */
+const span = seconds => (seconds >= 120 || seconds === 60 ? `${Math.round(seconds / 60)} min` : `${seconds} s`);
+
+/**
+ * The ages in seconds that have a label between the ends of an axis.
+ * @param {number} length
+ */
+function ticksOf(length) {
+  const step = TICKS.find(s => length / s <= 4) ?? length;
+  const ticks = Array.from({ length: Math.floor(length / step) }, (_, k) => (k + 1) * step);
+  return ticks.filter(age => length - age > step / 3);
+}
+
 /** Hides each label that would touch a visible one. Earlier labels take precedence. */
 function hideOverlapping(labels) {
   const visible = [];
@@ -73,7 +101,8 @@ function hideOverlapping(labels) {
  * are {name, lines: [names], unit, least}, marks {time, text, person}. The first
  * row must have a value in each second in which the member has measured.
  */
-export function Strips({ data, rows, marks }) {
+export function Strips({ data: all, rows, marks }) {
+  const data = useMemo(() => sinceStart(all, rows), [all]);
   const [at, setAt] = useState(null);
   const area = useRef();
   const root = useRef();
@@ -120,7 +149,7 @@ export function Strips({ data, rows, marks }) {
       class="strips"
       role="group"
       tabindex="0"
-      aria-label="Measurements of the last 15 minutes. The arrow keys move in time."
+      aria-label={`Measurements of the last ${span(n - 1)}. The arrow keys move in time.`}
       onKeyDown={press}
       onBlur={() => setAt(null)}
       onPointerLeave={() => setAt(null)}
@@ -150,10 +179,13 @@ export function Strips({ data, rows, marks }) {
       ))}
       <div class="axis foot">
         <div>
-          <span style={above(0)}>15 min ago</span>
-          <span style={above(1 / 3)}>10</span>
-          <span style={above(2 / 3)}>5</span>
+          <span style={above(0)}>{span(n - 1)} ago</span>
           <span style={above(1)}>now</span>
+          {ticksOf(n - 1).map(age => (
+            <span key={age} style={above(1 - age / (n - 1))}>
+              {span(age)}
+            </span>
+          ))}
         </div>
       </div>
     </div>

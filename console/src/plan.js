@@ -8,7 +8,7 @@ import { transact } from './store.js';
  * @typedef {{ key: string, before: string | null, value: string | null, conflict?: string }} Change
  * @typedef {{ keys: number, txn: { compare: { key: string, range_end?: string }[] } }} Step
  * @typedef {{ keys: number, conflicts: number, owned: number, later: number, warnings: string[], changes: Change[],
- *   leases: object[], steps: Step[], prefix?: string }} Plan
+ *   leases: object[], steps: Step[], revision: number, prefix?: string }} Plan
  * @typedef {{ progress?: (done: number, total: number) => void, signal?: AbortSignal }} Options
  * @typedef {{ keys: number, revisions: number[], error?: Error }} Outcome
  */
@@ -17,8 +17,10 @@ import { transact } from './store.js';
  * Encodes the fields of a request that contain bytes.
  * @param {Record<string, any>} request
  */
-function encode(request) {
+export function encode(request) {
+  /** @type {Record<string, any>} */
   const body = { ...request, keys: request.keys?.map(toBase64) };
+  if (request.plan) body.plan = encode({ ...request.plan, force: true }); // as in loadPlan
   for (const name of ['prefix', 'to', 'content', 'strip_prefix', 'key', 'value'])
     if (typeof body[name] === 'string') body[name] = toBase64(body[name]);
   return body;

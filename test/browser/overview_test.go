@@ -90,6 +90,19 @@ func TestOverview_ChartsAreWholeAndContainTheirPeaks(t *testing.T) {
 		.filter(curve => curve.getAttribute('d').split('M').length === 2 && curve.getBBox().y > 1).length === 5`)
 }
 
+func TestOverview_ChartsOfANewMemberFillTheirWidth(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	put(t, cluster.Client(), "/a", "1")
+	p := open(t, cluster.Endpoints()[0], "#/overview")
+	for _, width := range []int64{1440, 390} {
+		p.do(chromedp.EmulateViewport(width, 900))
+		p.await("the new width", fmt.Sprintf("innerWidth === %d", width))
+		p.await("a curve across the plot", "document.querySelector('.plot .main').getBBox().width === 900")
+		p.await(fmt.Sprintf("separate labels at %d pixels", width), labelsAreApart)
+	}
+	p.seesNo("15 min ago")
+}
+
 func TestOverview_ShowsTheNewestRestorableState(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1, "--backup-to="+t.TempDir(), "--backup-changes-interval=1s")
 	p := open(t, cluster.Endpoints()[0], "#/overview")

@@ -124,7 +124,7 @@ func TestReleases_SaveRecordsOneOrWarns(t *testing.T) {
 
 	p := open(t, cluster.Endpoints()[0], "#/keys/shop/colour")
 	p.edit("mauve")
-	p.sees("Save records a release of")
+	p.sees("This records a release of")
 	p.fill("Message", "Try <b>mauve</b>")
 	p.click("Save")
 	p.sees("Saved as release 2")
@@ -195,7 +195,7 @@ func TestReleases_TryAnEditOnOneMachine(t *testing.T) {
 	}
 
 	review("green")
-	p.fill("Stages", "machine=web2:manual,100%:0s")
+	p.typeStages("machine=web2:manual,100%:0s")
 	p.sees("rolls it out in these stages")
 	p.click("Save")
 	p.sees("observing 1 of 3 machines. Waiting for approval.")
@@ -211,7 +211,7 @@ func TestReleases_TryAnEditOnOneMachine(t *testing.T) {
 	wantOnlyOnWeb2("mauve")
 
 	review("blue") // the member stops during this rollout
-	p.fill("Stages", "1:30m")
+	p.typeStages("1:30m")
 	p.click("Save")
 	p.sees("minutes left.")
 }

@@ -49,12 +49,12 @@ func TestSave_StagesANewKeyAndRepeatsItsRollout(t *testing.T) {
 	p.cannotClick("Continue without a release")
 	p.fill("Value", `{"pool":4711}`)
 	for stages, problem := range map[string]string{"1:manaul": "is not valid", "tag=canry": "selects no machine"} {
-		p.fill("Stages", stages)
+		p.typeStages(stages)
 		p.click("Save")
 		p.sees(problem)
 		p.cannotClick("Continue without a release")
 	}
-	p.fill("Stages", "1:manual")
+	p.typeStages("1:manual")
 	p.click("Save")
 	p.sees("observing 1 of 3 machines. Waiting for approval.")
 	p.address("#/key/shop/limits.json")

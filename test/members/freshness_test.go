@@ -69,7 +69,7 @@ var failingCommands = []string{
 	"user add u:p", "user delete u", "user get u", "user grant-role u r", "user revoke-role u r", "user suspend u",
 	"user resume u", "user passwd u --interactive=false", "role add r", "role delete r", "role get r",
 	"role grant-permission r read /a/k", "role revoke-permission r /a/k", "auth can u read /a/k", "cert revoke AB",
-	"release diff /a/ 1 2", "events /a/",
+	"release diff /a/ 1 2", "release stages /a/", "release stages /a/ 1", "events /a/",
 }
 
 func TestCutOffMember_CommandsFailOrWarn(t *testing.T) {

@@ -30,6 +30,9 @@ type planner struct {
 	response apiclient.Plan
 	limits   plan.Limits
 	bytesMax int // maximum encoded size of one transaction
+
+	forRelease bool // it returns changes instead of steps
+	changes    []plan.Change
 }
 
 // plan returns the transactions of an operation on keys, without executing them.
@@ -38,6 +41,15 @@ func (b browser) plan(r *request) (*apiclient.Plan, error) {
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
+	p, err := b.runPlanner(r, 0, planner{PlanRequest: asked})
+	if err != nil {
+		return nil, err
+	}
+	return &p.response, nil
+}
+
+// runPlanner plans the request of a new planner for the keys at a revision, or for the newest if that is 0.
+func (b browser) runPlanner(r *request, revision int64, asked planner) (*planner, error) {
 	operation, known := map[string]func(*planner) error{
 		"apply": (*planner).apply, "put": (*planner).put, "copy": (*planner).copy, "move": (*planner).copy,
 		"delete": (*planner).delete, "restore": (*planner).restore,
@@ -48,8 +60,8 @@ func (b browser) plan(r *request) (*apiclient.Plan, error) {
 	if asked.Prefix == nil && asked.Keys == nil { // a missing field must not mean every key
 		return nil, invalid(`prefix or keys is required; "prefix": "" selects every key`)
 	}
-	return readSource(b.member, r, 0, func(s *source) (*apiclient.Plan, error) {
-		p := &planner{source: s, PlanRequest: asked, bytesMax: b.options.RequestBytesMax - commandBytes}
+	return readSource(b.member, r, revision, func(s *source) (*planner, error) {
+		p := &planner{source: s, PlanRequest: asked.PlanRequest, forRelease: asked.forRelease, bytesMax: b.options.RequestBytesMax - commandBytes}
 		p.limits = plan.Limits{Changes: state.TxnKeysMax / 4, Bytes: p.bytesMax}
 		if ops := b.gate.Limits().TxnOpsMax; ops > 0 {
 			p.limits.Changes = min(p.limits.Changes, ops)
@@ -62,7 +74,7 @@ func (b browser) plan(r *request) (*apiclient.Plan, error) {
 		if errors.As(err, new(plan.InvalidError)) {
 			err = invalid("%v", err)
 		}
-		return &p.response, err
+		return p, err
 	})
 }
 
@@ -175,7 +187,7 @@ func (p *planner) copy() error {
 
 // delete lists the keys without their values. Owned counts those with a lease or TTL, which are deleted too.
 func (p *planner) delete() error {
-	all := p.walk(p.keys, string(p.Prefix), "", func(string) bool { return false })
+	all := p.walk(p.keys, string(p.Prefix), "", func(string) bool { return p.forRelease })
 	if p.Keys != nil {
 		all = p.selected(p.keys, p.Selection)
 	}
@@ -195,7 +207,7 @@ func (p *planner) delete() error {
 			return yield(k, err)
 		})
 	}
-	if p.Keys != nil {
+	if p.Keys != nil || p.forRelease {
 		planned, err := plan.Delete(listed)
 		if err != nil {
 			return err
@@ -289,6 +301,10 @@ func (p *planner) addChanges(changes []plan.Change) error {
 		return errTooManyKeys
 	}
 	if p.response.Conflicts > 0 && !p.Force {
+		return nil
+	}
+	if p.forRelease {
+		p.changes = changes
 		return nil
 	}
 	if err := p.addSteps(p.limits.Steps(changes)); err != nil || len(p.response.Steps) < 2 {

@@ -102,7 +102,7 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 		if err != nil {
 			return nil, err
 		}
-		folder := release.OwnerOf(key, func(prefix string) bool {
+		folder, staged := release.OwnerOf(key, func(prefix string) bool {
 			found, failure := HasKeys(v, prefix)
 			err = cmp.Or(err, failure)
 			return found
@@ -113,12 +113,16 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 			if err != nil {
 				return nil, err
 			}
-			folder, followed = release.StagingFolder(key, folder, *reports)
+			var inner string
+			inner, followed = release.StagingFolder(key, folder, *reports)
+			if !staged {
+				folder = inner
+			}
 		}
 		mayChange := func(prefix string) bool {
 			return access.ReadWrite([]byte(prefix), []byte(coord.PrefixEnd(prefix))) == nil
 		}
 		permitted := folder != "" && mayChange(folder) && mayChange(release.Root+folder)
-		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed}, err
+		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed, Staged: staged}, err
 	})
 }

@@ -35,6 +35,19 @@ func (a *API) releaseRoutes() []route {
 			}
 		}
 	}
+	needsForStages := func(permission string) func(*coord.Request) []grant.Grant {
+		return func(r *coord.Request) []grant.Grant {
+			all := needs(permission)(r)
+			if hasStages(r) {
+				all = append(all, grant.Grant{Permission: grant.Read, Subject: machines.Subject(r.Params.Get("prefix"))})
+			}
+			return all
+		}
+	}
+	stages := coord.Text("stages",
+		"Such as 1:manual,100%, or none. Default: the folder's own. The member runs them after it has responded.")
+	tolerate := coord.Text("tolerate", "How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.")
+	edit := &coord.Body{Type: Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge}
 	return []route{
 		{
 			Route: coord.Route{
@@ -56,27 +69,40 @@ func (a *API) releaseRoutes() []route {
 		},
 		{
 			Route: coord.Route{
-				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change one key with a release",
+				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change keys with a release",
 				Parameters: []coord.Parameter{
-					folder, coord.Text("stages", "Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded."),
-					coord.Text("tolerate", "How many selected machines may leave or fall silent after the first stage, such as 2 or 5%."),
+					folder, stages, tolerate,
 					coord.Boolean("validate", "Reject a .json, .yaml or .toml value that does not parse."),
 					coord.Integer("repeat", "Ignore the body, and repeat this interrupted release, by default with its stages."),
 				},
-				Needs: func(r *coord.Request) []grant.Grant {
-					all := needs(grant.ReadWrite)(r)
-					if r.Params.Has("stages") {
-						all = append(all, grant.Grant{Permission: grant.Read, Subject: machines.Subject(r.Params.Get("prefix"))})
-					}
-					return all
-				},
-				Body: &coord.Body{Type: release.Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge},
+				Needs: needsForStages(grant.ReadWrite), Body: edit,
 				Statuses: map[int]string{
 					200: "The new release.", 409: "A rollout is running, the key has changed, or a stage has no machine.",
 					429: "The member runs too many rollouts.",
 				},
 			},
 			handler: withFolder(s, s.edit), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/releases/forecast", Name: "forecastRelease", Reads: true,
+				Summary:    "Find the machines of each stage of an edit, or a rollout in which it has failed",
+				Parameters: []coord.Parameter{folder, coord.Text("stages", "As for an edit.")},
+				Needs:      needsForStages(grant.Read), Body: edit, Consistency: coord.Linearizable,
+			},
+			handler: withFolder(s, s.forecast), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "PUT /api/v1/releases/stages", Name: "setFolderStages", Summary: "Set or remove a folder's own stages",
+				Parameters: []coord.Parameter{
+					folder, coord.Text("stages", "Such as 1:manual,100%. The value none removes them.").Required(), tolerate,
+				},
+				Needs: func(r *coord.Request) []grant.Grant {
+					return []grant.Grant{{Permission: grant.ReadWrite, Subject: release.Subject(r.Params.Get("prefix"))}}
+				},
+			},
+			handler: withFolder(s, setStages), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -161,6 +187,9 @@ func (c *meteredConn) Invoke(ctx context.Context, method string, in, out any, o 
 
 func listReleases(r *request, f release.Folder) (o release.Overview, err error) {
 	if o.List, err = f.List(r.Context()); err != nil {
+		return o, err
+	}
+	if o.Stages, err = f.Stages(r.Context()); err != nil {
 		return o, err
 	}
 	if o.Rollout, err = f.Rollout(r.Context()); coord.Denied(err) {

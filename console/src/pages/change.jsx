@@ -10,9 +10,9 @@ import { go, isFolder, link, parentOf } from '../route.js';
 import { explain, mayWrite, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { isBinary } from '../value.js';
-import { OutsideRelease, useOwner } from './released.jsx';
+import { useOwner } from './released.jsx';
 import { Review, skippedByUndo } from './review.jsx';
-import { SaveOptions, useSaving } from './saving.jsx';
+import { SaveOptions, usePlanSaving, useSaving } from './saving.jsx';
 
 let unsaved = ''; // the value of a key that was not created: it is there again the next time
 
@@ -27,7 +27,7 @@ export function NewKey({ folder, close }) {
   const [warned, setWarned] = useState(null); // {key, value, problem} of the last syntax error
   const syntax = warned?.key === key && warned.value === value && warned.problem;
   const allowed = mayWrite(key);
-  const saving = useSaving(key, value);
+  const saving = useSaving(key, value, 0);
   const disabled = busy || there || isFolder(key) || !allowed || !saving.ready;
   const leave = () => {
     unsaved = '';
@@ -43,7 +43,7 @@ export function NewKey({ folder, close }) {
     setBusy(true);
     setError('');
     if (saving.folder) {
-      await saving.release(0, leave);
+      await saving.release(leave);
       setBusy(false);
       return;
     }
@@ -72,7 +72,7 @@ export function NewKey({ folder, close }) {
     setBusy(false);
   };
   return (
-    <Dialog title="New key" close={close}>
+    <Dialog title="New key" close={close} wide={!!saving.folder}>
       <form class="sheet-form" onSubmit={save}>
         <label>
           Key
@@ -152,8 +152,10 @@ export function Delete({ path, keys, close }) {
   const [typed, setTyped] = useState('');
   const [error, setError] = useState('');
   const task = useTask();
-  const below = useResult(() => loadPlan({ operation: 'delete', ...(keys ? { keys } : { prefix: path }) }), []);
+  const request = { operation: 'delete', ...(keys ? { keys } : { prefix: path }) };
+  const below = useResult(() => loadPlan(request), []);
   const plan = below.value;
+  const saving = usePlanSaving(request, plan);
   const { changes: entries = [], keys: total = 0, owned: leased = 0 } = plan ?? {};
   const many = total > TYPED;
   const one = keys?.length === 1;
@@ -162,6 +164,7 @@ export function Delete({ path, keys, close }) {
   const containsInternal = !keys && path !== INTERNAL && INTERNAL.startsWith(path); // the command del would delete them
   const run = async () => {
     setError('');
+    if (saving.folder) return task.run(() => saving.release(close));
     try {
       const outcome = await task.run(options => execute(plan, options));
       const { error: ended } = outcome;
@@ -184,7 +187,7 @@ export function Delete({ path, keys, close }) {
     below.reload();
   };
   return (
-    <Dialog title={`Delete ${one ? 'this key' : count(total, 'key')}?`} close={close}>
+    <Dialog title={`Delete ${one ? 'this key' : count(total, 'key')}?`} close={close} wide={!!saving.folder}>
       <ul class="doomed">
         {entries.slice(0, 8).map(e => (
           <li class="mono">
@@ -196,17 +199,18 @@ export function Delete({ path, keys, close }) {
       <p>
         {leased > 0 &&
           `${count(leased, 'key has', 'keys have')} a lease or TTL: programs use ${leased > 1 ? 'them' : 'it'}. `}
-        Watchers receive the change immediately. As long as history is kept, keys without a lease can be restored.
+        {!saving.folder && 'Watchers receive the change immediately. '}As long as history is kept, keys without a lease
+        can be restored.
       </p>
       {containsInternal && <p>The keys of services, locks, queues and releases below {INTERNAL} are not deleted.</p>}
-      <OutsideRelease owner={owner} />
+      <SaveOptions saving={saving} owner={owner} />
       {many && (
         <label>
           To confirm, type the number of keys: {total}
           <input value={typed} onInput={e => setTyped(e.target.value)} inputmode="numeric" autocomplete="off" />
         </label>
       )}
-      {(one || !keys) && !containsInternal && (
+      {(one || !keys) && !containsInternal && !saving.folder && (
         <Command command={kvorum(`del ${one ? '' : '--prefix '}${quote(name)}`)} />
       )}
       <p class="error" role="alert">
@@ -220,7 +224,13 @@ export function Delete({ path, keys, close }) {
         <button
           type="button"
           class="danger first"
-          disabled={task.busy || owner === undefined || !total || (many && typed.replace(/\D/g, '') !== String(total))}
+          disabled={
+            task.busy ||
+            owner === undefined ||
+            !saving.ready ||
+            !total ||
+            (many && typed.replace(/\D/g, '') !== String(total))
+          }
           onClick={run}
         >
           Delete

@@ -34,7 +34,8 @@ export function Edit({ name, entry, reload }) {
   const [busy, setBusy] = useState(false);
   const [syntax, setSyntax] = useState(null); // the first syntax error in the reviewed value
   const value = editor?.store(text);
-  const saving = useSaving(base?.lease ? '' : name, value); // releases contain no keys with a lease
+  // Releases contain no keys with a lease.
+  const saving = useSaving(base?.lease ? '' : name, value, base?.revision ?? 0, step === 'review');
   const { ready } = saving;
   const releases = !!saving.folder;
   const untouched = text === editor?.text;
@@ -52,7 +53,7 @@ export function Edit({ name, entry, reload }) {
   const stale = (entry?.revision ?? 0) !== (base?.revision ?? 0) && !isOwnChange(name, entry);
 
   const release = async () => {
-    await saving.release(base?.revision ?? 0, leave);
+    await saving.release(leave);
     await reload();
     setBusy(false);
   };

@@ -8,8 +8,8 @@ import { Fragment, h, useEffect } from '../preact.js';
 import { link } from '../route.js';
 import { api, useResult } from '../server.js';
 
-/** @typedef {{ folder: string, permitted: boolean, error?: Error }} Owner */
-/** @typedef {{ folder: string, abandoned: boolean, current: number, rollout?: number, failed: number }} Listed */
+/** @typedef {{ folder: string, permitted: boolean, staged?: boolean, error?: Error }} Owner */
+/** @typedef {{ folder: string, abandoned: boolean, current: number, rollout?: number, failed: number, staged?: boolean }} Listed */
 
 const RETRY_MS = 2000;
 
@@ -106,8 +106,9 @@ function KeyRollout({ name, listed: { folder, current, rollout } }) {
 }
 
 /** @param {{ listed: Listed }} props */
-export const FolderState = ({ listed: { abandoned, rollout, failed } }) => (
+export const FolderState = ({ listed: { abandoned, rollout, failed, staged } }) => (
   <span class="states">
+    {staged && !rollout && <span class="faint">Has stages</span>}
     {rollout && <Level level="soon">Rolling out release {rollout}</Level>}
     {abandoned && <Level level="bad">The newest release was interrupted</Level>}
     {failed > 0 && (

@@ -9,6 +9,8 @@ import { link } from '../route.js';
 import { api, mayWrite, useResult } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
 import { Differences } from './comparison.jsx';
+import { Course } from './course.jsx';
+import { FolderStages } from './folderstages.jsx';
 import { FolderTable, useFolders } from './released.jsx';
 import { Rollout } from './rollout.jsx';
 
@@ -22,7 +24,9 @@ import { Rollout } from './rollout.jsx';
  * @property {string} message
  * @property {number} previous
  * @property {number} changes
+ * @property {number} [repeats]
  * @property {string} [stages]
+ * @property {import('./course.jsx').StageCourse[]} [course]
  * @property {{ stage: number, user: string }[]} [approvals]
  */
 
@@ -67,13 +71,20 @@ function OfFolder({ folder }) {
   if (!value) return <Unavailable name="Releases" subject="the releases of this folder" error={error} />;
   /** @type {{ releases: Release[], current: number }} */
   const { releases, current } = value;
-  if (!releases.length) return <None text="This folder has no releases." folder={folder} />;
+  const editable = mayWrite(folder) && mayWrite(`/kvorum/releases/${folder}`);
+  const stages = <FolderStages {...{ folder, editable, reload }} own={value.stages} />;
+  if (!releases.length)
+    return (
+      <>
+        <None text="This folder has no releases." folder={folder} />
+        {stages}
+      </>
+    );
   const close = () => {
     setDialog(null);
     reload();
   };
   const running = releases.find(r => r.status === 'running');
-  const editable = mayWrite(folder) && mayWrite(`/kvorum/releases/${folder}`);
   /** @type {(title: string, from: number, to?: number) => void} */
   const compare = (title, from, to) => setDialog(<Compare {...{ title, folder, from, to, close }} />);
   /** @type {(to: number) => void} */
@@ -124,9 +135,9 @@ function OfFolder({ folder }) {
           )}
         </p>
       )}
-      {running && (
-        <Rollout {...{ folder, current, editable, reload }} release={running.number} progress={value.rollout} />
-      )}
+      {['failed', 'interrupted'].includes(releases[0].status) && releases[0].course && <Course release={releases[0]} />}
+      {running && <Rollout {...{ folder, current, running, editable, reload }} progress={value.rollout} />}
+      {stages}
       <header class="title second">
         <h2>History</h2>
       </header>
@@ -150,6 +161,8 @@ function OfFolder({ folder }) {
                 key={r.number}
                 release={r}
                 isCurrent={r.number === current}
+                failing={r.number === current ? failed : 0}
+                showStages={() => setDialog(<PastRollout release={r} close={close} />)}
                 compare={() => compare(`Changes of release ${r.number}`, r.previous, r.number)}
                 restore={editable && !running ? () => restore(r.number) : undefined}
               />
@@ -162,14 +175,18 @@ function OfFolder({ folder }) {
   );
 }
 
-/** @param {{ key?: number, release: Release, isCurrent: boolean, compare: () => void, restore?: () => void }} props */
-const Row = ({ release: r, isCurrent, compare, restore }) => (
+/**
+ * failing is the number of machines that report a failure with the release.
+ * @param {{ key?: number, release: Release, isCurrent: boolean, failing?: number, compare: () => void,
+ *   showStages: () => void, restore?: () => void }} props
+ */
+const Row = ({ release: r, isCurrent, failing = 0, compare, showStages, restore }) => (
   <tr>
     <td class="mono" data-label="Release">
       {r.number}
     </td>
     <td>
-      <Level level={levels[r.status]}>{isCurrent ? 'current' : r.status}</Level>
+      <Level level={failing ? 'bad' : r.repeats ? 'warn' : levels[r.status]}>{isCurrent ? 'current' : r.status}</Level>
     </td>
     <td data-label="Time">
       <Ago time={r.time} />
@@ -184,6 +201,10 @@ const Row = ({ release: r, isCurrent, compare, restore }) => (
           <Text text={`Stage ${stage} was approved${user && ` by ${user}`}.`} />
         </div>
       ))}
+      {failing > 0 && <div class="bad-text">Failing on {count(failing, 'machine')}.</div>}
+      {r.repeats && (
+        <div class="warn-text">It repeats the changes of the failed release {r.repeats}, without stages.</div>
+      )}
       {r.reason && (
         <div class="bad-text">
           <Text text={r.reason} />
@@ -191,6 +212,11 @@ const Row = ({ release: r, isCurrent, compare, restore }) => (
       )}
     </td>
     <td class="do">
+      {r.course && r.status !== 'running' && (
+        <button type="button" aria-label={`Stages of release ${r.number}`} onClick={showStages}>
+          Stages
+        </button>
+      )}{' '}
       <button type="button" aria-label={`${count(r.changes, 'change')} of release ${r.number}`} onClick={compare}>
         {count(r.changes, 'change')}
       </button>{' '}
@@ -235,6 +261,23 @@ function Compare({ title, folder, from, to, close }) {
     </Dialog>
   );
 }
+
+/** @param {{ release: Release, close: () => void }} props */
+const PastRollout = ({ release, close }) => (
+  <Dialog title={`Stages of release ${release.number}`} close={close} wide>
+    <Course release={release} />
+    {release.reason && (
+      <p class="bad-text">
+        <Text text={release.reason} />
+      </p>
+    )}
+    <div class="choices">
+      <button type="button" onClick={close} autofocus>
+        Close
+      </button>
+    </div>
+  </Dialog>
+);
 
 /** @param {{ folder: string, to: number, current: number, close: () => void }} props */
 function Restore({ folder, to, current, close }) {

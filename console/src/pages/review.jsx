@@ -8,7 +8,8 @@ import { Fragment, h, useState } from '../preact.js';
 import { explain, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { preview, summary } from '../value.js';
-import { OutsideRelease, useOwner } from './released.jsx';
+import { useOwner } from './released.jsx';
+import { SaveOptions, usePlanSaving } from './saving.jsx';
 
 const conflicts = { stale: 'Changed since the export', differs: 'Exists' };
 
@@ -33,10 +34,16 @@ export function Review({ title, request, first, action, said, note = '', command
     useOwner(changes.length > 1 ? (request.to ?? request.prefix) : ''),
     useOwner(request.operation === 'move' ? request.prefix : ''),
   ];
+  const saving = usePlanSaving(request, plan);
   const hint = changes.length > 1 ? 'Select one to see its difference. ' : '';
   const reason = failure => (failure.name === 'AbortError' ? 'Stopped.' : explain(failure));
   const run = async () => {
     setProblem('');
+    const leave = () => {
+      close();
+      done();
+    };
+    if (saving.folder) return task.run(() => saving.release(leave));
     try {
       const outcome = await task.run(options => execute(plan, options));
       close();
@@ -70,7 +77,7 @@ export function Review({ title, request, first, action, said, note = '', command
           Warning: <Text text={warning} />.
         </p>
       ))}
-      <OutsideRelease owner={owners.find(Boolean)} />
+      <SaveOptions saving={saving} owner={owners.find(Boolean)} />
       <ul class="review" tabindex="0" aria-label="Changes">
         {changes.map(c => (
           <Row key={c.key} change={c} single={changes.length === 1} />
@@ -86,7 +93,7 @@ export function Review({ title, request, first, action, said, note = '', command
       <p class="error" role="alert">
         {problem}
       </p>
-      {command && <Command command={command} />}
+      {command && !saving.folder && <Command command={command} />}
       <Progress task={task} />
       <div class="choices">
         <small>
@@ -104,6 +111,7 @@ export function Review({ title, request, first, action, said, note = '', command
           disabled={
             !!error ||
             owners.includes(undefined) ||
+            !saving.ready ||
             !plan?.steps.length ||
             task.busy ||
             (plan.conflicts > 0 && confirmed !== plan)

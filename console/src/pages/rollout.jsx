@@ -6,6 +6,7 @@ import { Command, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { api } from '../server.js';
 import { Differences } from './comparison.jsx';
+import { Course } from './course.jsx';
 import { useLookup } from './released.jsx';
 
 /**
@@ -28,16 +29,19 @@ import { useLookup } from './released.jsx';
  * @property {Machine[]} machines
  */
 
+/** @typedef {import('./course.jsx').StageCourse} StageCourse */
+
 /** The levels of the outcomes, in the order of the rows: what needs attention comes first. */
 const levels = { broken: 'bad', rejected: 'bad', pending: 'soon', applied: 'good' };
 const ROWS_MAX = 100;
 
 /**
  * progress is missing if the user may not read the reports of the machines.
- * @param {{ folder: string, current: number, release: number, progress?: Progress, editable: boolean,
- *   reload: () => void }} props
+ * @param {{ folder: string, current: number, running: { number: number, status: string, course?: StageCourse[] },
+ *   progress?: Progress, editable: boolean, reload: () => void }} props
  */
-export function Rollout({ folder, current, release, progress, editable, reload }) {
+export function Rollout({ folder, current, running, progress, editable, reload }) {
+  const release = running.number;
   const [asking, setAsking] = useState(false);
   // The dialog keeps the stage for which it was opened, even if someone else approves that meanwhile.
   const [approving, setApproving] = useState(/** @type {{ release: number, stage: number } | null} */ (null));
@@ -75,6 +79,7 @@ export function Rollout({ folder, current, release, progress, editable, reload }
           Abort …
         </button>
       </header>
+      {(progress || running.course) && <Course release={running} progress={progress} />}
       {progress && <Selected machines={progress.machines.filter(m => m.selected)} />}
       {approving && (
         <Ask
@@ -116,7 +121,7 @@ function describe({ stages, stage, observing, machines }) {
   const selected = machines.filter(m => m.selected).length;
   const activity = observing ? 'observing' : 'waiting for';
   const share = `${number(selected)} of ${count(machines.length, 'machine')}`;
-  return `Stage ${stage} of ${stages.length} (${stages.join(', ')}): ${activity} ${share}.`;
+  return `Stage ${stage} of ${stages.length}: ${activity} ${share}.`;
 }
 
 /** @param {Progress} progress */

@@ -1,68 +1,123 @@
-// How the editor and the dialog for a new key save a value: with a release if its folder has releases or machines.
+// How the dialogs save a change: with a release if its folder has releases, stages or machines.
 
-import { toBase64 } from '../bytes.js';
 import { notify, Text } from '../parts.jsx';
-import { Fragment, h, useRef, useState } from '../preact.js';
+import { encode } from '../plan.js';
+import { Fragment, h, useMemo, useRef, useState } from '../preact.js';
 import { go } from '../route.js';
 import { api, explain } from '../server.js';
 import { FolderLink, OutsideRelease, useLookup, useOwner } from './released.jsx';
+import { StagePicker, useForecast } from './stagepicker.jsx';
 
-/** @typedef {{ stages: string, tolerate: string }} Staging */
-/** @typedef {ReturnType<typeof useSaving>} Saving */
+/** @typedef {import('./stagepicker.jsx').Staging} Staging */
+/** @typedef {import('./released.jsx').Owner} Owner */
+/** @typedef {ReturnType<typeof useRelease>} Saving */
 
 /**
- * The state of a Save. It is not ready while the folder or its stages are unknown, because the value would then reach
- * all machines at once. The stages begin as those of the folder's last rollout.
+ * The state of a Save of one key.
  * @param {string} key empty if releases cannot contain the value
  * @param {string} value
+ * @param {number} revision the Save requires that the key still has it
+ * @param {boolean} isFinal false while the value is being typed on another screen
  */
-export function useSaving(key, value) {
+export function useSaving(key, value, revision, isFinal = true) {
+  const change = useMemo(() => ({ key, value, revision }), [key, value, revision]);
+  return useRelease(key, change, { isFinal });
+}
+
+/**
+ * The state of a Save of a plan. It is a release only if all its keys lie in one folder with stages. A restore undoes
+ * something, so it stays immediate.
+ * @param {Record<string, any>} request
+ * @param {import('../plan.js').Plan} [plan]
+ */
+export function usePlanSaving(request, plan) {
+  const change = useMemo(() => ({ plan: request, revision: plan?.revision }), [plan]);
+  const changed = (request.operation !== 'restore' && plan?.changes.map(c => c.key)) || [];
+  const listing = useLookup(changed.length ? 'all' : '', () => api('releases/folders'));
+  /** @type {import('./released.jsx').Listed[]} */
+  const folders = listing.value?.folders ?? [];
+
+  // The plan lists neither the originals of a move, nor more than its first keys.
+  const unlisted = [
+    request.operation === 'move' && request.prefix,
+    (plan?.keys ?? 0) > changed.length && (request.to ?? request.prefix),
+  ].filter(prefix => typeof prefix === 'string' && changed.length);
+  const keys = [...changed, ...unlisted];
+  const innermost = (/** @type {string} */ key) =>
+    folders.filter(f => key.startsWith(f.folder)).sort((a, b) => b.folder.length - a.folder.length)[0];
+  const reached = [
+    ...keys.map(innermost),
+    ...folders.filter(f => unlisted.some(prefix => f.folder.startsWith(prefix))),
+  ];
+  const staged = [...new Set(reached.filter(f => f?.staged).map(f => f.folder))];
+  const suits = (/** @type {Owner} */ { folder, staged }) => !!staged && reached.every(f => f?.folder === folder);
+  const saving = useRelease(changed[0] ?? '', change, { suits, staged });
+  return {
+    ...saving,
+    ready: saving.ready && listing.value !== undefined,
+    lookupError: saving.lookupError ?? listing.error,
+  };
+}
+
+/**
+ * A Save is not ready while the folder or its stages are unknown, because the change would then reach all machines at once.
+ * The stages begin as the folder's own, or else as those of its last rollout.
+ * @param {string} key one of the change
+ * @param {Record<string, any>} change the body of the release, which must keep its identity
+ * @param {{ isFinal?: boolean, suits?: (owner: Owner) => boolean, staged?: string[] }} options suits decides whether the change is
+ *   a release, and staged has the folders with stages that it reaches
+ */
+function useRelease(key, change, { isFinal = true, suits = () => true, staged = [] }) {
   const [message, setMessage] = useState('');
   const [typed, setTyped] = useState(/** @type {(Staging & { folder: string }) | null} */ (null));
-  // A rejection, and the user's decision about it, apply only to the key and value that were sent.
+  // A rejection, and the user's decisions, apply only to the change for which they were made.
   const [last, setLast] = useState(null);
-  const attempt = last?.key === key && last.value === value ? last : {};
+  const attempt = last?.change === change ? last : {};
 
   const loaded = useOwner(key);
   const shown = useRef(loaded); // the fields stay while a key is being typed
   if (loaded !== undefined) shown.current = loaded;
   /** @type {typeof loaded} */
   const owner = shown.current;
-  const folder = owner?.permitted && !attempt.bypass ? owner.folder : '';
-  const list = useLookup(folder, () => api('releases', { prefix: folder }));
-  const previous = list.value?.releases.find(r => r.stages);
+  const readable = owner?.permitted ? owner.folder : '';
+  const folder = owner && suits(owner) && !attempt.bypass ? readable : '';
+  const list = useLookup(readable, () => api('releases', { prefix: readable }));
+  const previous = list.value?.stages ?? list.value?.releases.find(r => r.stages);
   const inherited = list.value && { stages: previous?.stages ?? '', tolerate: previous?.tolerate ?? '' };
   /** @type {Staging | undefined} */
   const staging = typed?.folder === folder ? typed : inherited;
-  const stages = staging?.stages.trim();
+  const stages = (folder && staging?.stages.trim()) || '';
+  const hasFailures = list.value?.releases.some(r => r.status === 'failed');
+  const forecast = useForecast(isFinal && (stages || hasFailures) ? readable : '', stages, change);
 
   /**
-   * Publishes the release if the key still has a revision, and shows its result.
-   * @param {number} revision
+   * Publishes the release, and shows its result.
    * @param {() => void} leave closes the form
    */
-  const release = async (revision, leave) => {
+  const release = async leave => {
     const query = {
       prefix: folder,
       validate: !attempt.allowInvalid,
-      stages,
+      stages: stages || (list.value?.stages && 'none'), // otherwise stages that were set meanwhile apply
       tolerate: stages && staging?.tolerate.trim(),
     };
-    const body = { key: toBase64(key), value: toBase64(value), revision, message };
     setLast({ ...attempt, failure: null });
     try {
-      const { release: added } = await api('releases/edit', query, { body });
+      const { release: added } = await api('releases/edit', query, { body: encode({ ...change, message }) });
       leave();
       if (added.status === 'running') go('releases', folder);
       else notify(`Saved as release ${added.number}`);
     } catch (failure) {
       await list.reload();
-      setLast({ ...attempt, key, value, failure, wasStaged: !!stages });
+      setLast({ ...attempt, change, failure, wasStaged: !!stages });
     }
   };
 
   // A mistake in the form, or a stage without machines, is no reason to skip the stages.
   const isBlocked = list.value?.releases[0]?.status === 'running' || !attempt.wasStaged;
+  const bypassed = folder || attempt.bypass ? [] : [...new Set(owner?.staged ? [owner.folder, ...staged] : staged)];
+  const isKnown =
+    loaded !== undefined && !owner?.error && (!readable || !!list.value) && (!!stages || forecast.isCurrent);
   const { failure } = attempt;
   return {
     owner,
@@ -70,24 +125,27 @@ export function useSaving(key, value) {
     message,
     setMessage,
     staging,
+    forecast,
     release,
     failure,
-    setStaging: (/** @type {Partial<Staging>} */ change) => setTyped({ ...staging, ...change, folder }),
+    bypassed,
+    setStaging: (/** @type {Partial<Staging>} */ next) => setTyped({ ...staging, ...next, folder }),
     isFirst: list.value?.releases.length === 0,
     lookupError: owner?.error ?? list.error,
-    ready: loaded !== undefined && !owner?.error && (!folder || (message.trim() !== '' && !!staging)),
+    ready: isKnown && (folder ? message.trim() !== '' : !bypassed.length || !!attempt.consents),
     mayBypass: !!failure && !failure.uncertain && !failure.field && isBlocked,
     allowsInvalid: !!attempt.allowInvalid,
-    decide: (/** @type {{ bypass?: boolean, allowInvalid?: boolean }} */ decision) =>
-      setLast({ key, value, ...decision }),
+    consents: !!attempt.consents,
+    decide: (/** @type {{ bypass?: boolean, allowInvalid?: boolean, consents?: boolean }} */ decision) =>
+      setLast({ change, ...decision }),
   };
 }
 
 /**
- * What a Save will do, its fields, and why it was rejected.
- * @param {{ saving: Saving, focus?: boolean }} props
+ * What a Save will do, its fields, and why it was rejected. owner replaces that of the Save in the warning.
+ * @param {{ saving: Saving, focus?: boolean, owner?: Owner | null }} props
  */
-export const SaveOptions = ({ saving, focus }) => (
+export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
   <>
     {saving.lookupError && (
       <p class="error banner" role="alert">
@@ -96,10 +154,26 @@ export const SaveOptions = ({ saving, focus }) => (
       </p>
     )}
     {saving.failure && <Rejection saving={saving} />}
+    {saving.forecast.isCurrent && saving.forecast.failure && (
+      <p class="error banner" role="alert">
+        These changes have failed in the rollout of release {saving.forecast.failure.release}:{' '}
+        <Text text={saving.forecast.failure.reason} />
+      </p>
+    )}
     {saving.folder ? (
       <ReleaseFields saving={saving} focus={focus} />
     ) : (
-      !saving.lookupError && <OutsideRelease owner={saving.owner} style="banner warn" />
+      !saving.lookupError && <OutsideRelease owner={owner} style="banner warn" />
+    )}
+    {saving.bypassed.length > 0 && (
+      <label class="check banner warn">
+        <input
+          type="checkbox"
+          checked={saving.consents}
+          onChange={e => saving.decide({ consents: e.target.checked })}
+        />
+        <Text text={`Bypass the stages of ${saving.bypassed.join(', ')}`} />
+      </label>
     )}
   </>
 );
@@ -122,7 +196,7 @@ const Rejection = ({ saving: { failure, mayBypass, decide } }) => (
 );
 
 /** @param {{ saving: Saving, focus?: boolean }} props */
-const ReleaseFields = ({ saving: { folder, isFirst, message, setMessage, staging, setStaging }, focus }) => (
+const ReleaseFields = ({ saving: { folder, isFirst, message, setMessage, staging, setStaging, forecast }, focus }) => (
   <div class="release-message">
     <label>
       <span>Message</span>
@@ -135,43 +209,17 @@ const ReleaseFields = ({ saving: { folder, isFirst, message, setMessage, staging
         ref={focus ? focusIfEmpty : undefined}
       />
     </label>
-    <label>
-      <span>Stages</span>
-      <input
-        value={staging?.stages ?? ''}
-        disabled={!staging}
-        onInput={e => setStaging({ stages: e.target.value })}
-        placeholder={staging ? 'None' : 'Loading …'}
-        spellcheck={false}
-        autocomplete="off"
-      />
-    </label>
-    {staging?.stages.trim() && (
-      <label>
-        <span>Tolerate</span>
-        <input
-          value={staging.tolerate}
-          onInput={e => setStaging({ tolerate: e.target.value })}
-          placeholder="Machines that may leave, such as 2 or 5%"
-          autocomplete="off"
-        />
-      </label>
-    )}
     {staging && (
       <p role="status">
-        Save records {isFirst ? 'the first' : 'a'} release of <FolderLink folder={folder} />,{' '}
+        This records {isFirst ? 'the first' : 'a'} release of <FolderLink folder={folder} />,{' '}
         {staging.stages.trim() ? (
-          'and rolls it out in these stages. All other machines follow after the last one.'
+          'and rolls it out in these stages:'
         ) : (
-          <>
-            <b class="warn-text">which reaches all machines at once.</b>{' '}
-            <button type="button" onClick={() => setStaging({ stages: '1:manual,100%' })}>
-              Try it on one machine first
-            </button>
-          </>
+          <b class="warn-text">which reaches all machines at once.</b>
         )}
       </p>
     )}
+    {staging && <StagePicker {...{ staging, forecast }} set={setStaging} />}
   </div>
 );
 

@@ -61,7 +61,10 @@ store since then, nothing is written without --force.
 --message records the result as a numbered release, which "release rollback" can undo at any time.
 With --stages, the machines that run "sync --report" receive it in stages before the folder is
 written. If one of them fails, all return to the current release. In a subfolder that has
-releases of its own, a release writes only what has changed in the document since the last one.`,
+releases of its own, a release writes only what has changed in the document since the last one.
+
+If "release stages" has given the folder stages of its own, each change is such a release, unless
+you add --stages none.`,
 		Example: `
 {{program}} export /config/ config.yaml && vi config.yaml
 {{program}} apply config.yaml /config/
@@ -91,6 +94,12 @@ releases of its own, a release writes only what has changed in the document sinc
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				r := newResult(FolderPrefix(target), flags.dryRun)
+				if err := flags.release.inherit(ctx, s, r.Folder, source); err != nil {
+					return err
+				}
+				if !flags.release.inherited.IsZero() {
+					s.Need(flags.needs(r.Folder)...)
+				}
 				err := flags.wait.around(ctx, cmd, s, r.Folder, func() (int64, error) {
 					revision, err := apply(ctx, a, cmd, s, want, flags, r)
 					if r.Rollout != nil {
@@ -198,13 +207,16 @@ func apply(
 		} else {
 			p.Linef("No difference.")
 		}
-		if flags.dryRun || flags.release.message == "" {
+		if flags.dryRun || flags.release.message == "" || flags.release.isImplied {
 			return 0, nil
 		}
 		return publish(ctx, a, cmd, s, p, flags.proposal(target, merged), flags.input.hider, r)
 	}
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
+	}
+	if err := flags.checkStages(ctx, cmd, s, p, flags.proposal(target, merged)); err != nil {
+		return 0, err
 	}
 	// The store would reject the changes only after the last stage.
 	if len(flags.release.stages) > 0 {

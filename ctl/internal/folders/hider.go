@@ -59,6 +59,14 @@ func (h hider) syntaxError(err error) error {
 	return fmt.Errorf("%s is not valid; omit --hide-values to see the cause", place)
 }
 
+// failureReason returns why an earlier rollout has failed, or only on which machines.
+func (h hider) failureReason(f *release.Failure) string {
+	if h.on {
+		return listMachines(f.Machines) + `: the error is hidden, and "release show" prints it`
+	}
+	return f.Reason
+}
+
 // machineErrors removes the errors of machines from the result and the error of a command, before either is printed. It
 // reports whether they are hidden.
 func (h hider) machineErrors(r *result, err error) (hidden bool) {

@@ -33,27 +33,51 @@ type releaseFlags struct {
 	elsewhere          bool
 
 	// Set by validate.
-	stages    []release.Stage
-	tolerance release.Tolerance
+	stages        []release.Stage
+	tolerance     release.Tolerance
+	hasChosen     bool  // --stages is given
+	withoutStages error // about a flag that is valid only if the folder has stages of its own
+
+	// Set by inherit.
+	folder    release.Folder
+	inherited release.FolderStages
+	isImplied bool // only those stages make the change a release
 }
 
 func (f *releaseFlags) register(fs *pflag.FlagSet) {
 	fs.StringVarP(&f.message, "message", "m", "", "record the result as a numbered release with this message")
-	fs.StringVar(&f.stageList, "stages", "", "roll the release out in stages, such as 1,25%,100%, tag=canary:5m,100% or machine=web1:manual,100%")
-	fs.StringVar(&f.tolerate, "tolerate", "", "how many selected machines may leave or fall silent after the first stage, such as 2 or 5%")
-	fs.DurationVar(&f.observe, "observe", release.DefaultObserve, "how long to observe each stage that has no time of its own")
+	fs.StringVar(&f.stageList, "stages", "",
+		"roll the release out in stages, such as 1,25%,100%, tag=canary:5m,100%, machine=web1:manual,100% or none (default: the folder's own)")
+	registerStageOptions(fs, &f.observe, &f.tolerate)
 	fs.BoolVar(&f.allowInvalid, "allow-invalid", false, "release .json, .yaml and .toml values that do not parse")
 	fs.BoolVar(&f.elsewhere, "retry-elsewhere", false, "try changes that have just failed on other machines, if theirs are gone")
 }
 
+func registerStageOptions(fs *pflag.FlagSet, observe *time.Duration, tolerate *string) {
+	fs.StringVar(tolerate, "tolerate", "", "how many selected machines may leave or fall silent after the first stage, such as 2 or 5%")
+	fs.DurationVar(observe, "observe", release.DefaultObserve, "how long to observe each stage that has no time of its own")
+}
+
 func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
-	for _, pair := range [][2]string{
-		{"stages", "message"}, {"allow-invalid", "message"}, {"observe", "stages"}, {"retry-elsewhere", "stages"},
-		{"tolerate", "stages"},
+	f.hasChosen = fs.Changed("stages")
+	isGiven := func(flag string) bool {
+		return fs.Changed(flag) && (flag != "stages" || f.stageList != release.NoStages)
+	}
+	for _, rule := range []struct {
+		flag, required string
+		isInheritable  bool // the folder's own stages replace the required flag
+	}{
+		{"stages", "message", false}, {"allow-invalid", "message", true}, {"observe", "stages", false},
+		{"retry-elsewhere", "stages", true}, {"tolerate", "stages", true},
 	} {
-		if fs.Changed(pair[0]) && !fs.Changed(pair[1]) {
-			return exit.BadArgsf("--%s requires --%s", pair[0], pair[1])
+		if !isGiven(rule.flag) || isGiven(rule.required) {
+			continue
 		}
+		err := exit.BadArgsf("--%s requires --%s", rule.flag, rule.required)
+		if f.hasChosen || !rule.isInheritable {
+			return err
+		}
+		f.withoutStages = cmp.Or[error](f.withoutStages, err)
 	}
 	if fs.Changed("tolerate") {
 		if f.tolerance, err = release.ParseTolerance(f.tolerate); err != nil {
@@ -65,7 +89,7 @@ func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 		return nil
 	case f.observe < 0:
 		return exit.BadArgsf("--observe must not be negative")
-	case fs.Changed("stages"):
+	case isGiven("stages"):
 		f.stages, err = release.ParseStages(f.stageList, f.observe)
 	}
 	if err := cmp.Or(err, release.CheckMessage(f.message), release.CheckFolder(prefix)); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
@@ -24,14 +25,15 @@ import (
 func ReleaseCommand(a *cli.App) *cobra.Command {
 	return cli.Family(&cobra.Command{
 		Use:   "release",
-		Short: "List, compare and roll back the releases of a folder",
+		Short: "List, compare and roll back a folder's releases, and set its stages",
 		Long: fmt.Sprintf(`"apply --message" records a folder as a numbered release. The newest %d releases of each folder
 are retained, regardless of compactions.`, release.Retained),
 		Example: `
 {{program}} release list /config/
 {{program}} release rollback /config/`,
 		SuggestFor: []string{"rollout", "rollback"},
-	}, releaseListCommand(a), releaseShowCommand(a), releaseDiffCommand(a), rollbackSubcommand(a), approveCommand(a), abortCommand(a))
+	}, releaseListCommand(a), releaseShowCommand(a), releaseDiffCommand(a), rollbackSubcommand(a), approveCommand(a), abortCommand(a),
+		stagesCommand(a))
 }
 
 // releaseArgs are a folder and up to two numbers of releases, which are 0 if they are omitted.
@@ -59,6 +61,7 @@ type releaseReader struct {
 	numbers [2]int64
 	list    release.List
 	cmd     *cobra.Command
+	session *cli.Session
 }
 
 func readReleases(a *cli.App, run func(context.Context, releaseReader) error) func(*cobra.Command, []string) error {
@@ -68,7 +71,7 @@ func readReleases(a *cli.App, run func(context.Context, releaseReader) error) fu
 			return err
 		}
 		return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
-			r := releaseReader{Folder: releasesOf(s, parsed.prefix), numbers: parsed.numbers, cmd: cmd}
+			r := releaseReader{Folder: releasesOf(s, parsed.prefix), numbers: parsed.numbers, cmd: cmd, session: s}
 			if r.list, err = r.List(ctx); err != nil {
 				return err
 			}
@@ -95,6 +98,30 @@ type releaseListing struct {
 	release.List
 	Drift   []string          `json:"drift"`
 	Rollout *release.Progress `json:"rollout"`
+
+	Stages release.FolderStages `json:"stages,omitzero"`
+	Failed []string             `json:"failed_machines,omitempty"` // they report an error for keys of the folder
+}
+
+// failedMachines returns the names of the machines that report an error, as far as the user may know.
+func (r releaseReader) failedMachines(ctx context.Context) (names []string) {
+	if !mayReadReports(ctx, r.session, r.Prefix) {
+		return nil
+	}
+	all, err := r.session.Machines().List(ctx, r.Prefix)
+	if err != nil && !cli.IsDenial(err) {
+		warnf(r.cmd, "failed machines are not shown: %v.", err)
+	}
+	for _, m := range all.Machines {
+		if m.Status == machines.Failed {
+			names = append(names, m.Machine)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+func mayReadReports(ctx context.Context, s *cli.Session, prefix string) bool {
+	return s.MayRead()(ctx, machines.Root+prefix)
 }
 
 func releaseListCommand(a *cli.App) *cobra.Command {
@@ -119,6 +146,10 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 			} else if err != nil {
 				return err
 			}
+			if l.Stages, err = r.Stages(ctx); err != nil {
+				return err
+			}
+			l.Failed = r.failedMachines(ctx)
 			if len(l.Releases) == 0 {
 				r.cmd.PrintErrln("The folder has no release; its subfolders may have their own.", firstReleaseHint)
 			}
@@ -171,13 +202,30 @@ func (l releaseListing) table() (header []string, rows [][]string) {
 		}
 		rows = append(rows, []string{
 			fmt.Sprint(r.Number), status, printer.ShowTime(r.Time), printer.Cell(r.Author), fmt.Sprint(r.Changes),
-			printer.Cell(printer.Shorten(r.Message, 72)),
+			printer.Cell(l.warningOf(r) + printer.Shorten(r.Message, 72)),
 		})
 	}
 	return []string{"release", "status", "time", "author", "changes", "message"}, rows
 }
 
+// warningOf returns what precedes the message of a release that is not healthy. Scripts rely on the other columns.
+func (l releaseListing) warningOf(r release.Release) string {
+	switch {
+	case r.Number == l.Current && len(l.Failed) > 0:
+		return fmt.Sprintf("[failing on %s] ", printer.Plural(len(l.Failed), "machine", "machines"))
+	case r.Repeats != 0:
+		return fmt.Sprintf("[repeats the failed release %d] ", r.Repeats)
+	}
+	return ""
+}
+
 func (l releaseListing) showNotes(p *printer.Printer, program, prefix string) {
+	if len(l.Failed) > 0 {
+		p.Linef("\nFailing: %s. To see the errors: %s machines %s", listMachines(l.Failed), program, shell.Quote(prefix))
+	}
+	if !l.Stages.IsZero() {
+		p.Linef("\n%s", describeStages(prefix, l.Stages))
+	}
 	current := slices.IndexFunc(l.Releases, func(r release.Release) bool { return r.Number == l.Current })
 	if l.Unfinished && current >= 0 {
 		p.Linef("\nRelease %d is only partly written. Unless its command is still running, repair the folder.\n%s",

@@ -188,10 +188,11 @@ func (j *journal) discard() (err error) {
 	delete(j.undo.vault.memory, j.undo.id)
 	for _, name := range j.undo.vault.find(j.undo.id) {
 		parent, openErr := os.OpenRoot(filepath.Dir(name))
-		if err = cmp.Or(err, openErr); openErr == nil {
-			err = cmp.Or(err, removeJournal(parent, j.undo.id))
-			parent.Close()
+		if openErr != nil {
+			return openErr
 		}
+		err = cmp.Or(err, removeJournal(parent, j.undo.id))
+		parent.Close()
 	}
 	return err
 }

@@ -64,6 +64,8 @@ type Follower struct {
 	// Reported receives the result of each attempt to send a report, except during an outage. It is required with Machine.
 	Reported func(r machines.Report, err error, onlyShared bool)
 
+	MayRead func(ctx context.Context, prefix string) bool // see Folder; it may be set until Run
+
 	// HasPanicked, if not nil, reports whether a panic of another goroutine has ended the context of Run.
 	HasPanicked func() bool
 
@@ -145,7 +147,7 @@ func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Dura
 			continue
 		}
 		t.held.outline = t.Kept
-		folder := Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}
+		folder := Folder{Store: store, Prefix: t.Folder(), Timeout: timeout, MayRead: f.MayRead}
 		if f.IgnoresReleases {
 			t.plain = &plainReader{folder: folder}
 		} else {

@@ -174,7 +174,10 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 		return nil
 	}
 	for {
-		err := view.Follow(ctx, p.folder.Store, o)
+		err := p.folder.checkAccess(ctx)
+		if err == nil {
+			err = view.Follow(ctx, p.folder.Store, o)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -324,6 +327,9 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 	s, denied := p.get()
 	if s.lineageID.Differs(lineageID) {
 		return Selection{}, ErrStale
+	}
+	if !denied && s.revision == 0 && folder.checkAccess(ctx) != nil { // Watch has not noticed it yet
+		s, denied = p.set(state{}, true, true), true
 	}
 	if !denied && s.revision < changed {
 		var err error

@@ -23,7 +23,11 @@ func (p *plainReader) headFor(ctx context.Context, s *Snapshot, h held) head {
 		*p = plainReader{folder: p.folder}
 	}
 	if p.needsRead(s, h) {
-		now, err := p.folder.readStateAt(failover.Background(ctx), max(s.changed, s.asOf))
+		var now state
+		err := p.folder.checkAccess(ctx)
+		if err == nil {
+			now, err = p.folder.readStateAt(failover.Background(ctx), max(s.changed, s.asOf))
+		}
 		p.head, p.changed, p.denied = now.head, s.changed, isDenial(err)
 	}
 	return p.head

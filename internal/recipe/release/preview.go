@@ -17,18 +17,24 @@ type StagePlan struct {
 
 // Preview returns the plans of the stages of a proposal. It changes nothing.
 func (f Folder) Preview(ctx context.Context, p Proposal) ([]StagePlan, error) {
+	plans, _, err := f.preview(ctx, p)
+	return plans, err
+}
+
+// preview also returns the machines.
+func (f Folder) preview(ctx context.Context, p Proposal) ([]StagePlan, []machines.Machine, error) {
 	l, err := f.readLog(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	roster, err := f.roster(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	roster.FindDead(ctx)
 	all := blobs{}
 	_, plans := p.planStages(l, hashOf(all.addPages(all.addChanges(f.Prefix, p.Changes))), roster.Machines())
-	return plans, nil
+	return plans, roster.Machines(), nil
 }
 
 // planStages returns the selector for the changes with a hash, and what it selects in each stage.

@@ -185,6 +185,7 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 		return err
 	}
 	if stages == nil {
+		p.record.Repeats = p.repeated(ctx)
 		return p.promote(ctx)
 	}
 	err = stages.run(ctx)
@@ -199,6 +200,17 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	}
 	p.withdraw(ctx, err)
 	return &RolloutError{Release: p.record.Release, Progress: stages.progress, rollout: p.lease}
+}
+
+// repeated returns the failed release whose changes the proposal repeats, or 0.
+func (p *publisher) repeated(ctx context.Context) int64 {
+	if p.Restores != 0 {
+		return 0
+	}
+	if failure, _ := p.folder.findFailure(ctx, p.base.log, p.Changes); failure != nil { // it only improves the record
+		return failure.Release
+	}
+	return 0
 }
 
 // checkUnchanged returns an error if a key that the release writes has changed since it was planned. The transactions

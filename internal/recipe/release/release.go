@@ -4,6 +4,7 @@
 //	log/NUMBER     the record of a release, which names the pages of its manifest
 //	data/HASH      a value, or a page of a manifest, named by its SHA-256
 //	lock           the one publisher's last step, on its lease
+//	stages         the folder's own stages, if it has any (folderstages.go)
 //	state/head     the current release, and its changes until the folder contains them all
 //	state/rollout  the candidate's changes and the selected machines, on the publisher's lease
 //	names/STAGE/N  a part of the selected machines of a large stage, on that lease (namelists.go)
@@ -44,6 +45,8 @@
 //	RO9: in a subfolder that has releases of its own, a release writes only the edits of its document, and a rollback
 //	     undoes only those, and what was released before the subfolder had releases (merge.go).
 //	RO10: a manual stage passes only by an approval of that stage of that rollout, and a round that follows it.
+//	RO11: unless its caller chooses stages or none, a change is rolled out in the folder's own stages, and one of another
+//	     folder with stages is rejected. A rollback is exempt.
 //
 // docs/decisions/0031-releases.md derives the times.
 package release
@@ -56,6 +59,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
@@ -71,6 +75,7 @@ const (
 
 	logKeys    = "log/"
 	dataKeys   = "data/"
+	stagesKey  = "stages"
 	nameKeys   = "names/"
 	lockKey    = releasekey.Lock
 	stateKeys  = releasekey.State
@@ -104,12 +109,15 @@ type Release struct {
 	Message  string    `json:"message"`
 	Previous int64     `json:"previous" doc:"The release that was current before it; 0: none."`
 	Restores int64     `json:"restores,omitempty" doc:"For a rollback: the release whose content it has."`
+	Repeats  int64     `json:"repeats,omitempty" doc:"The failed release whose changes it has written without stages."`
 	Keys     int       `json:"keys"`
 	Changes  int       `json:"changes" doc:"The number of keys that differ from the previous release."`
 
 	Stages    string     `json:"stages,omitempty" doc:"The stages of its rollout, with their times."`
 	Tolerate  string     `json:"tolerate,omitempty" doc:"How many machines could be absent from its rollout."`
 	Approvals []Approval `json:"approvals,omitempty" doc:"Of its manual stages."`
+
+	Course []StageCourse `json:"course,omitempty" doc:"The machines and the result of each stage."`
 }
 
 // A record is the value of log/NUMBER.
@@ -149,6 +157,18 @@ type Folder struct {
 	Store   coord.Store
 	Prefix  string
 	Timeout time.Duration // limits each request
+
+	// MayRead, if not nil, returns false if the user certainly may not read the keys with a prefix. Reads that are optional are
+	// then skipped, so that the audit log has no denial for them.
+	MayRead func(ctx context.Context, prefix string) bool
+}
+
+// checkAccess returns the denial that MayRead predicts for the keys of the releases.
+func (f Folder) checkAccess(ctx context.Context) error {
+	if f.MayRead != nil && !f.MayRead(ctx, f.key(stateKeys)) {
+		return rpctypes.ErrPermissionDenied
+	}
+	return nil
 }
 
 func (f Folder) key(name string) string { return Root + f.Prefix + marker + name }

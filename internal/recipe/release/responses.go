@@ -14,13 +14,15 @@ type Listed struct {
 	Current int64 `json:"current" doc:"Its current release; 0: none."`
 	Rollout int64 `json:"rollout,omitempty" doc:"The release that is being rolled out."`
 	Failed  int   `json:"failed" doc:"The number of machines that report an error for keys of the folder."`
+	Staged  bool  `json:"staged,omitempty" doc:"It has stages of its own."`
 }
 
 // Owner is the response that says whose releases contain a key.
 type Owner struct {
-	Folder    string `json:"folder" doc:"The innermost folder with releases, or the one that the parameter machines selects; empty if there is none."`
+	Folder    string `json:"folder" doc:"The innermost folder with releases or stages, or the one that the parameter machines selects; empty if there is none."`
 	Permitted bool   `json:"permitted" doc:"The caller may publish its releases."`
 	Followed  bool   `json:"followed,omitempty" doc:"With the parameter machines: a machine reports on the key, or on keys below it."`
+	Staged    bool   `json:"staged,omitempty" doc:"The folder has stages of its own."`
 }
 
 // Edit is the request to change one key with a release.
@@ -35,6 +37,8 @@ type Edit struct {
 type Overview struct {
 	List
 	Rollout *Progress `json:"rollout,omitempty" doc:"The running rollout, if the caller may read the reports."`
+
+	Stages FolderStages `json:"stages,omitzero" doc:"The folder's own stages, if it has any."`
 }
 
 // Comparison is the response that compares two versions of a folder.

@@ -2,6 +2,7 @@ package release
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -42,15 +43,8 @@ func (sel selector) prospects(all []machines.Machine, s Stage) map[string]prospe
 // key, only those are added and counted, because the others cannot fail on the candidate.
 func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([]string, error) {
 	prospects := sel.prospects(all, s)
-	if len(prospects) == 0 && s.machine != "" {
-		return nil, conflictf("stage %v selects no machine: none of those that take part has that name; kvorum machines lists them", s)
-	}
-	if len(prospects) == 0 && slices.ContainsFunc(all, isEligible) {
-		return nil, conflictf("stage %v selects no machine: none of those that take part runs with --tag %s", s, s.tag)
-	}
 	if len(prospects) == 0 {
-		return nil, conflictf("stage %v selects no machine: a machine takes part if it runs sync with --report on this "+
-			"folder, and its user has grants on the folder's --reports and --releases; it notices a new grant within a minute", s)
+		return nil, conflictf("stage %v selects no machine: %s", s, whyEmpty(s, all))
 	}
 	names, counted := slices.Collect(maps.Keys(prospects)), len(earlier)
 	if slices.ContainsFunc(names, func(name string) bool { return prospects[name].reads }) {
@@ -81,6 +75,22 @@ func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([
 	}
 	slices.Sort(selected)
 	return selected, nil
+}
+
+// whyEmpty explains why a stage admits no machine.
+func whyEmpty(s Stage, all []machines.Machine) string {
+	silent := slices.IndexFunc(all, func(m machines.Machine) bool { return m.Staged && m.Status == machines.Silent && s.matches(m) })
+	switch {
+	case silent >= 0:
+		return fmt.Sprintf("those that it could select are silent, such as %.200q; check that they run and reach the cluster",
+			all[silent].Machine)
+	case s.machine != "":
+		return "none of those that take part has that name; kvorum machines lists them"
+	case slices.ContainsFunc(all, isEligible):
+		return "none of those that take part runs with --tag " + s.tag
+	}
+	return "a machine takes part if it runs sync with --report on this folder, and its user has grants on the folder's " +
+		"--reports and --releases; it notices a new grant within a minute"
 }
 
 // rank orders the machines. A suspect comes first, so that a bad candidate harms no other machine (RO7). Otherwise the

@@ -31,8 +31,10 @@ const (
 func (s Stage) isNamed() bool { return s.tag != "" || s.machine != "" }
 
 // admits reports whether the stage may select a target.
-func (s Stage) admits(m machines.Machine) bool {
-	return isEligible(m) && (s.tag == "" || slices.Contains(m.Tags, s.tag)) && (s.machine == "" || m.Machine == s.machine)
+func (s Stage) admits(m machines.Machine) bool { return isEligible(m) && s.matches(m) }
+
+func (s Stage) matches(m machines.Machine) bool {
+	return (s.tag == "" || slices.Contains(m.Tags, s.tag)) && (s.machine == "" || m.Machine == s.machine)
 }
 
 // formatStages returns stages with their times, as ParseStages accepts them.

@@ -38,6 +38,7 @@ type stager struct {
 	rollout  rollout
 	subjects map[string]*subject // by the ID of the report
 	progress Progress
+	course   []StageCourse
 
 	restarts    []*subject // those that have restarted during the current observation
 	lastRestart time.Time
@@ -63,6 +64,7 @@ func (p *publisher) newStager(ctx context.Context) (*stager, error) {
 		}
 		s.rollout.Stages = append(s.rollout.Stages, stage.String())
 	}
+	s.course = courseOf(plans)
 	s.rollout.Machines = plans[0].Machines // a machine that disappears from now on fails the stage, and is not replaced
 	s.update()
 	return s, nil
@@ -84,14 +86,18 @@ func (s *stager) run(ctx context.Context) error {
 	s.rollout.Release, s.rollout.Changes = s.record.Number, s.changes
 	s.record.Stages, s.record.Tolerate = formatStages(s.Stages), s.Tolerance.String()
 	defer func() { s.record.Observation = observation{} }()
-	s.record.Attempt = &s.attempt
+	s.record.Attempt, s.record.Course = &s.attempt, s.course
 	s.attempt.begin(s.selector.last, s.rollout.Machines)
-	for _, stage := range s.Stages {
+	for i, stage := range s.Stages {
 		s.rollout.Stage++
 		if err := s.runStage(ctx, stage); err != nil {
 			s.attempt.fail(s.progress)
+			if failed := s.progress.names(MachineState.HasFailed); len(failed) > 0 {
+				s.course[i].Result, s.course[i].Failed = stageFailed, firstNames(failed)
+			}
 			return cmp.Or(context.Cause(ctx), err)
 		}
+		s.course[i].Result = stagePassed
 	}
 	s.attempt = attempt{Changes: s.attempt.Changes}
 	return nil
@@ -129,6 +135,8 @@ func (s *stager) runStage(ctx context.Context, stage Stage) error {
 		if err != nil {
 			return err
 		}
+		isEarlier := func(name string) bool { return contains(s.rollout.Machines, name) }
+		s.course[s.rollout.Stage-1].setMachines(slices.DeleteFunc(slices.Clone(selected), isEarlier))
 		s.rollout.Machines = selected
 	}
 	if err := s.writeLists(ctx); err != nil {

@@ -13,6 +13,21 @@ import (
 // grant on a folder's releases covers them, and a user with a narrower one finds none.
 func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
 	var names []string
+	err := f.walkSubfolders(ctx, func(inner Folder) (bool, error) {
+		own, err := inner.hasOwnReleases(ctx)
+		if own {
+			names = append(names, inner.Prefix[len(f.Prefix):])
+		}
+		return own, err
+	})
+	return Outermost(names), err
+}
+
+// walkSubfolders visits the subfolders that have keys below Root. If visit returns true, those within that one may be skipped.
+func (f Folder) walkSubfolders(ctx context.Context, visit func(Folder) (skip bool, _ error)) error {
+	if f.MayRead != nil && !f.MayRead(ctx, Root+f.Prefix) {
+		return nil
+	}
 	rest := kv.Prefix(Root + f.Prefix)
 	rest.KeysOnly, rest.Limit = true, 1
 	for {
@@ -20,11 +35,11 @@ func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
 		page, err := f.Store.KV.Range(limited, rest)
 		cancel()
 		if err != nil && !isDenial(err) {
-			return nil, err
+			return err
 		}
 		first := kv.First(page)
 		if first == nil {
-			return Outermost(names), nil
+			return nil
 		}
 		folder, prefix, ok := FolderOf(string(first.Key))
 		if !ok || len(folder) < len(f.Prefix) {
@@ -35,10 +50,12 @@ func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
 		if folder == f.Prefix {
 			continue
 		}
-		if own, err := (Folder{Store: f.Store, Prefix: folder, Timeout: f.Timeout}).hasOwnReleases(ctx); err != nil {
-			return nil, err
-		} else if own {
-			names, rest.Key = append(names, folder[len(f.Prefix):]), []byte(coord.PrefixEnd(Root+folder))
+		inner := f
+		inner.Prefix = folder
+		if skip, err := visit(inner); err != nil {
+			return err
+		} else if skip {
+			rest.Key = []byte(coord.PrefixEnd(Root + folder))
 		}
 	}
 }

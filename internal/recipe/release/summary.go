@@ -22,24 +22,26 @@ func Summarize(folder string, last func(prefix string) *mvccpb.KeyValue) Listed 
 		}
 	}
 	l := Listed{Folder: folder, Abandoned: Abandoned(folder, last), Current: s.Current}
+	l.Staged = last(Folder{Prefix: folder}.key(stagesKey)) != nil
 	if s.rollout != nil {
 		l.Rollout = s.rollout.Release
 	}
 	return l
 }
 
-// OwnerOf returns the innermost folder with releases that contains a key, or "". exists reports whether any key has a prefix.
-func OwnerOf(key string, exists func(prefix string) bool) (owner string) {
+// OwnerOf returns the innermost folder with releases or stages that contains a key, or "", and whether it has stages. exists
+// reports whether any key has a prefix.
+func OwnerOf(key string, exists func(prefix string) bool) (owner string, staged bool) {
 	folder := ""
 	for name := range strings.SplitAfterSeq(key, "/") {
 		if folder += name; !strings.HasSuffix(name, "/") || !exists(Root+folder) {
 			break
 		}
-		if exists(Folder{Prefix: folder}.key(logKeys)) {
-			owner = folder
+		if hasStages := exists(Folder{Prefix: folder}.key(stagesKey)); hasStages || exists(Folder{Prefix: folder}.key(logKeys)) {
+			owner, staged = folder, hasStages
 		}
 	}
-	return owner
+	return owner, staged
 }
 
 // StagingFolder returns the folder whose rollout can try a change of a key on its machines. That is owner, the result of OwnerOf,

@@ -1,0 +1,140 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// NoStages is the list of stages with which a caller asks to write a folder at once, even if it has stages of its own.
+const NoStages = "none"
+
+// FolderStages are a folder's own stages, which apply to each change whose caller has chosen none (RO11). It is the value of
+// the key stages, which later versions must keep reading. The zero value means that the folder has none.
+type FolderStages struct {
+	Stages   string `json:"stages" doc:"With their times, as in 1:manual,100%:30s."`
+	Tolerate string `json:"tolerate,omitempty" doc:"How many selected machines may be absent after the first stage."`
+}
+
+// IsZero reports whether the folder has no stages of its own.
+func (s FolderStages) IsZero() bool { return s.Stages == "" }
+
+// Parse returns the stages and the tolerance for a Proposal.
+func (s FolderStages) Parse() (stages []Stage, t Tolerance, err error) {
+	if s.IsZero() {
+		return nil, t, nil
+	}
+	if stages, err = ParseStages(s.Stages, DefaultObserve); err == nil && s.Tolerate != "" {
+		t, err = ParseTolerance(s.Tolerate)
+	}
+	if err != nil {
+		return nil, t, conflictf("the folder's own stages are not valid, so set them again: %v", err)
+	}
+	return stages, t, nil
+}
+
+// Stages returns the folder's own stages. A folder that cannot have releases has none, and so does one whose releases the
+// user may not read.
+func (f Folder) Stages(ctx context.Context) (s FolderStages, err error) {
+	if CheckFolder(f.Prefix) != nil || f.checkAccess(ctx) != nil {
+		return s, nil
+	}
+	found, err := f.Store.WithCallTimeout(f.Timeout).KV.Range(ctx, &pb.RangeRequest{Key: []byte(f.key(stagesKey))})
+	if err != nil && !isDenial(err) {
+		return s, err
+	}
+	if pair := kv.First(found); pair != nil {
+		return s, decode(pair, &s)
+	}
+	return s, nil
+}
+
+// SetStages replaces the folder's own stages, or removes them if there are none. A running rollout keeps those that it has.
+func (f Folder) SetStages(ctx context.Context, stages []Stage, t Tolerance) (s FolderStages, err error) {
+	if err := CheckFolder(f.Prefix); err != nil {
+		return s, err
+	}
+	op := kv.Delete(f.key(stagesKey))
+	if len(stages) > 0 {
+		s = FolderStages{formatStages(stages), t.String()}
+		op = kv.Put(f.key(stagesKey), encode(s), 0)
+	}
+	_, err = f.Store.WithCallTimeout(f.Timeout).KV.Txn(ctx, &pb.TxnRequest{Success: []kv.Op{op}})
+	return s, err
+}
+
+// BypassError rejects changes that would reach the machines of another folder without its stages.
+type BypassError struct{ Folder string }
+
+func (e *BypassError) Error() string {
+	return fmt.Sprintf("this change would bypass the stages of the folder %.200q", e.Folder)
+}
+
+// CheckBypass returns a *BypassError if a proposal changes keys of another folder that has stages of its own. A rollout
+// reaches only the machines of its folder, so those stages cannot apply. f.Prefix may be any prefix.
+//
+// The stages of an outer folder do not cover a subfolder that has releases or stages of its own.
+func (f Folder) CheckBypass(ctx context.Context, p Proposal) error {
+	if len(p.Changes) == 0 {
+		return nil
+	}
+	staged, err := f.stagedInner(ctx, p.sortedKeys())
+	if err == nil && staged == "" {
+		staged, err = f.stagedOuter(ctx)
+	}
+	if err == nil && staged != "" {
+		err = &BypassError{staged}
+	}
+	return err
+}
+
+// stagedInner returns a subfolder with stages that contains one of some sorted keys, or "".
+func (f Folder) stagedInner(ctx context.Context, keys []string) (staged string, err error) {
+	err = f.walkSubfolders(ctx, func(inner Folder) (skip bool, _ error) {
+		first, _ := slices.BinarySearch(keys, inner.Prefix)
+		if staged != "" || first == len(keys) || !strings.HasPrefix(keys[first], inner.Prefix) {
+			return true, nil
+		}
+		s, err := inner.Stages(ctx)
+		if !s.IsZero() {
+			staged = inner.Prefix
+		}
+		return false, err
+	})
+	return staged, err
+}
+
+// stagedOuter returns the outer folder whose stages cover this one, or "".
+func (f Folder) stagedOuter(ctx context.Context) (string, error) {
+	var passed []Folder
+	for next := f; next.Prefix != ""; next.Prefix = parentOf(next.Prefix) {
+		s, err := next.Stages(ctx)
+		if err != nil {
+			return "", err
+		}
+		if s.IsZero() {
+			passed = append(passed, next)
+			continue
+		}
+		for _, inner := range passed {
+			if own, err := inner.hasOwnReleases(ctx); own || err != nil {
+				return "", err
+			}
+		}
+		if len(passed) == 0 {
+			break
+		}
+		return next.Prefix, nil
+	}
+	return "", nil
+}
+
+// parentOf returns the folder that contains a prefix, or "".
+func parentOf(prefix string) string {
+	return prefix[:strings.LastIndexByte(prefix[:len(prefix)-1], '/')+1]
+}

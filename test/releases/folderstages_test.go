@@ -1,0 +1,150 @@
+package releases
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/test/internal/cluster"
+)
+
+// A shop is the folder /c/ with two machines, which reject pool=0.
+type shop struct {
+	cluster.User
+	received sync.Map // the keys are "MACHINE POOL"
+}
+
+func startShop(t *testing.T, c *cluster.Cluster) *shop {
+	s := &shop{User: c.User()}
+	s.WithInput("pool: 10").Run("apply /c/ -m first")
+	f := release.Folder{Store: coord.NewStore(c.Store().ActiveConnection()), Prefix: "/c/", Timeout: time.Minute}
+	for _, name := range []string{"web1", "web2"} {
+		apply := func(_ context.Context, content release.Content) error {
+			s.received.Store(name+" "+string(content.Keys["pool"]), true)
+			if string(content.Keys["pool"]) == "0" {
+				return errors.New("the pool is empty")
+			}
+			return nil
+		}
+		t.Cleanup(cluster.KeepRunning(t, name, func(ctx context.Context) error {
+			return f.Follow(ctx, release.Machine{Name: name}, release.Handler{Apply: apply})
+		}))
+	}
+	time.Sleep(2 * time.Second)
+	return s
+}
+
+func (s *shop) wantProtected() {
+	s.T().Helper()
+	time.Sleep(2 * time.Second)
+	if _, ok := s.received.Load("web2 0"); ok {
+		s.T().Fatal("the bad change has reached the second machine")
+	}
+}
+
+func TestFolderStages_ApplyToEachChangeOfApply(t *testing.T) {
+	grants := []string{"readwrite --prefix /c/", "readwrite --releases /c/", "read --reports /c/"}
+	for name, o := range map[string]cluster.Options{"member": {}, "secure proxy": {Secure: true, Proxy: true, Grants: grants}} {
+		t.Run(name, func(t *testing.T) {
+			cluster.Virtual(t, o, func(t *testing.T, c *cluster.Cluster) {
+				s := startShop(t, c)
+				bad := s.WithInput("pool: 0")
+				bad.Exits(int(exit.BadArgs), "--tolerate requires --stages", "apply /c/ --tolerate 1")
+				s.Exits(0, "no stages of its own", "release stages /c/")
+				s.Exits(int(exit.BadArgs), "must be larger", "release stages /c/ 2,1")
+				s.Exits(0, "a change would be rejected now", "release stages /c/ tag=canary")
+				s.Run("release stages /c/ 1,100% --observe 2s --tolerate 1")
+				s.Exits(0, "stages 1:2s,100%:2s, with a tolerance of 1.", "release stages /c/")
+
+				bad.Exits(0, "Stage 2 (100%:2s) adds web2.", "apply /c/ --dry-run")
+				for _, flags := range []string{"", "-m again --retry-elsewhere", "-m other --stages 1:1s"} {
+					bad.Exits(1, "rolled back in stage 1", "apply /c/ "+flags)
+				}
+				s.WithInput("x: 1").Exits(1, `bypass the stages of the folder "/c/"`, "apply /c/sub/")
+				c.Admin().WithInput("c/pool: 0").Exits(1, "--stages none", "apply /")
+				s.wantProtected()
+
+				s.WithInput("pool: 20").Exits(0, "stage 2 of 2", "apply /c/ --wait")
+				s.Exits(0, "Apply the standard input", "release list /c/")
+				for _, out := range []string{s.Run("release rollback /c/"), s.WithInput("pool: 30").Run("apply /c/ --stages none")} {
+					if strings.Contains(out, "stage") {
+						t.Errorf("the change was not immediate: %s", out)
+					}
+				}
+				s.Run("release stages /c/ none")
+				s.WithInput("pool: 40").Exits(0, "Changed 1 key", "apply /c/")
+			})
+		})
+	}
+}
+
+func TestFolderStages_ApplyToEachChangeByHTTP(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		s := startShop(t, c)
+		const edit = "POST releases/edit?prefix=/c/"
+		s.Want("PUT releases/stages?prefix=/c/", "", 400, "stages")
+		s.Want("PUT releases/stages?prefix=/c/&stages=1:1s,100%25:1s", "", 200, "1:1s,100%:1s")
+		s.Want("GET releases/owner?key=/c/pool", "", 200, `"staged":true`)
+		s.Want("POST releases/forecast?prefix=/c/", "", 200, `"machines":["web2"]`)
+
+		bad := `{"plan":{"operation":"apply","prefix":"L2Mv","content":"cG9vbDogMA=="},"message":"why"}` // pool: 0
+		s.Want(edit, bad, 200, `"status":"running"`)
+		s.Await("GET releases?prefix=/c/", `"result":"failed","failed":["web1"]`)
+		s.wantProtected()
+		s.Want("POST releases/forecast?prefix=/c/&stages=none", bad, 200, "web1: the pool is empty")
+		s.Want("POST releases/edit?prefix=/c/sub/", `{"key":"L2Mvc3ViL3g=","message":"why"}`, 409, "bypass the stages") // /c/sub/x
+		s.Want("POST releases/edit?prefix=/d/", bad, 400, "not below the folder")
+
+		reviewed := s.Revision()
+		s.Run("put /c/pool 11")
+		s.Want(edit, `{"plan":{"operation":"delete","prefix":"L2Mv"},"revision":`+reviewed+`,"message":"why"}`, 409, "concurrently")
+		s.Want(edit+"&stages=none", `{"key":"L2MvYg==","message":"why"}`, 200, `"status":"released"`)
+		s.Want(edit, `{"plan":{"operation":"delete","keys":["L2MvYg=="]},"message":"why"}`, 200, `"status":"running"`)
+		s.Await("GET releases?prefix=/c/", `"current":5`)
+		s.Want("GET kv?key=/c/b", "", 404, "")
+	})
+}
+
+func TestApply_WarnsOfChangesThatHaveFailed(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		s := startShop(t, c)
+		s.WithInput("pool: 0").Exits(1, "rolled back", "apply /c/ -m bad --stages 1,100%")
+		const warning = "have failed in the rollout of release 2: web1: the pool is empty"
+		merged := s.WithInput("pool: 0\nother: 1")
+		merged.Exits(0, warning, "apply /c/ --dry-run")
+		if out := merged.Run("apply /c/ --dry-run --hide-values"); strings.Contains(out, "is empty") || !strings.Contains(out, "web1") {
+			t.Errorf("with hidden values: %s", out)
+		}
+		merged.Exits(0, warning, "apply /c/ -m merge")
+		time.Sleep(2 * time.Second)
+		s.Exits(0, "[failing on 2 machines] merge", "release list /c/")
+		s.Exits(0, `"failed_machines":["web1","web2"]`, "release list /c/ -w json")
+		s.Run("release rollback /c/ --wait")
+		s.Exits(0, "[repeats the failed release 2] merge", "release list /c/")
+		merged.Exits(0, warning, "apply /c/")
+	})
+}
+
+func TestUserWithoutGrantsOnReleases_CausesNoDenial(t *testing.T) {
+	log := t.TempDir() + "/audit.log"
+	o := cluster.Options{Secure: true, Grants: []string{"readwrite --prefix /c/"}, Flags: []string{"--audit-log=writes", "--audit-log-file=" + log}}
+	cluster.Virtual(t, o, func(t *testing.T, c *cluster.Cluster) {
+		for _, u := range []cluster.User{c.User(), c.User().ViaProxy("")} {
+			u.WithInput("pool: " + c.Admin().Revision()).Run("apply /c/")
+			u.Run("sync /c/ --once", c.TempDir())
+		}
+		c.Admin().Run("release stages /c/ 1")
+		c.User().WithInput("pool: 0").Exits(int(exit.Permission), "--releases /c/", "apply /c/")
+		time.Sleep(3 * time.Second)
+		if text, err := os.ReadFile(log); !strings.Contains(string(text), "/c/pool") || strings.Contains(string(text), "PermissionDenied") {
+			t.Errorf("the audit log is %s: %v", text, err)
+		}
+	})
+}
