@@ -31,6 +31,8 @@ type action struct {
 	brief  bool // if it is alone in its burst, clients must get over it within seconds; see startProbes
 	manual bool // it is generated only if the flag -actions names it
 	long   bool // it takes minutes, so only long runs have it
+
+	planned bool // only planned runs have it; see plannedWork
 }
 
 // An injection begins a fault.
@@ -112,6 +114,15 @@ var actions = []action{
 	{name: "password", targets: []string{"same", "new"}, do: setPassword, spare: true, fits: hasPasswords}, // a restore would undo it
 	{name: "cutover", targets: []string{"orderly", "forced"}, do: cutOver, spare: true, fits: allowsCutover, rollout: 50, calm: recoveryTime, long: true},
 
+	{name: "restart", targets: anyMember, do: restart, planned: true},
+	{name: "rolling-restart", do: restartAll, planned: true},
+	{name: "grow-and-shrink", targets: []string{"follows", "leads"}, do: growAndShrink, planned: true, evidence: "member remove"},
+	{name: "back-up", do: backUp, planned: true, evidence: "snapshot"},
+	{name: "compact-recorded", do: func(w *world, _ string, _ time.Duration) { w.compactRecorded() }, planned: true, evidence: "compaction"},
+	{name: "pod", do: runPod, planned: true},
+	{name: "restart-program", targets: programNames, do: restartProgram, planned: true},
+	{name: "planned-cutover", do: cutOverInOrder, planned: true, fits: allowsCutover},
+
 	{name: seriesAction, targets: []string{"3"}, do: releaseSeries, manual: true},
 }
 
@@ -161,7 +172,7 @@ func (a action) perform(w *world, s step, isAlone bool) bool {
 		}
 		return wasRunning
 	}
-	if a.harm != harmless {
+	if a.harm != harmless && !isPlanned(w.schedule) {
 		defer w.disturb(a.harm)()
 	}
 	before := w.tally.get(succeeded + a.evidence)

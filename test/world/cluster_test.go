@@ -26,7 +26,7 @@ const (
 )
 
 func (m *machine) isMember() bool {
-	return slices.Contains(memberNames, m.name) || m.name == standbyName
+	return slices.Contains(memberNames, m.name) || m.name == standbyName || m.name == extraMemberName
 }
 func (m *machine) dataDir() string { return filepath.Join(m.dir, "data") }
 
@@ -52,7 +52,10 @@ func (w *world) runMember(p *process) error {
 	}
 	flags = slices.Concat(flags, w.followFlags(p), w.tlsFlags())
 	if isOfCluster {
-		flags = append(flags, "--initial-cluster-state=auto", "--join="+strings.Join(w.memberURLs(peerPort), ","))
+		flags = append(flags, "--initial-cluster-state=auto")
+	}
+	if isOfCluster || p.name == extraMemberName {
+		flags = append(flags, "--join="+strings.Join(w.memberURLs(peerPort), ","))
 	}
 	if w.has(withBackups) && isOfCluster {
 		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
@@ -191,10 +194,12 @@ func (w *world) returnSpareMember() {
 	})
 }
 
-func (w *world) checkVoters() error {
+func (w *world) checkVoters() error { return w.checkVoterCount(len(memberNames)) }
+
+func (w *world) checkVoterCount(want int) error {
 	return w.machines[observerName].start().run(func(p *process) error {
 		list, err := p.command(p.ctx, rootUser, "", "member", "list", "-w", "json")
-		if err == nil && (strings.Count(list, `"clientURLs"`) != len(memberNames) || strings.Contains(list, `"isLearner":true`)) {
+		if err == nil && (strings.Count(list, `"clientURLs"`) != want || strings.Contains(list, `"isLearner":true`)) {
 			return fmt.Errorf("the members are %s", list)
 		}
 		return err

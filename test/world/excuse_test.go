@@ -41,8 +41,9 @@ func (m *machine) isExcused() bool {
 		m.w.excuses("a machine behind a route with a fault", m.route() != nil && m.route().faults.Load() > 0)
 }
 
-// excuses returns applies, and counts the uses of an excuse for the report of a campaign.
+// excuses returns applies, and counts the uses of an excuse for the report of a campaign. A planned run has none.
 func (w *world) excuses(what string, applies bool) bool {
+	applies = applies && !isPlanned(w.schedule)
 	if applies {
 		w.tally.add(excused+what, 1)
 	}

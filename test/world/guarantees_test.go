@@ -21,12 +21,13 @@ const (
 	oneLockHolder                           // lockHolders.acquired, process.checkLoss
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
-	progress                                // world.checkPrograms, world.checkWorkers, runRoutine, world.startProbes
+	progress                                // world.checkPrograms, world.checkWorkers, runRoutine, world.startProbes, world.startStreams
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
 	containedReleases                       // pipeline.expect, releases.reached, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkTeams
 	boundedGrowth                           // world.checkClientLeaks, world.checkServerLeaks, world.monitorTraffic
+	invisibleWork                           // world.unnoticed
 )
 
 const (
@@ -208,7 +209,7 @@ func (w *world) checkDiscovery() error {
 // checkDeregistration stops a program for good while no other instance changes. During the bursts, such changes would soon
 // refresh a list that has missed a removal.
 func (w *world) checkDeregistration() {
-	if hasPrograms(w.schedule) && w.runs(registryWorkload) {
+	if hasPrograms(w.schedule) && w.runs(registryWorkload) && !isPlanned(w.schedule) { // it needs an excuse for the program
 		m := w.machines[programNames[1]]
 		m.faults.Add(1)
 		w.await(freshDiscovery, recoveryTime, w.checkDiscovery)

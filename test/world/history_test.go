@@ -270,6 +270,10 @@ func (w *world) compactHistory() {
 		}
 		return nil
 	})
+	w.compactRecorded()
+}
+
+func (w *world) compactRecorded() {
 	g := w.history.latest()
 	if revision := g.Recorded(); g.isCurrent() {
 		g.Compacting(revision)

@@ -76,8 +76,10 @@ func (m *machine) logf(format string, args ...any) {
 func (m *machine) route() *machine {
 	switch w := m.w; {
 	case m.name == programNames[2] && !w.has(withFleet), m.name == proxyProbeName, m.name == idlerName && w.Seed%2 == 0,
-		strings.HasPrefix(m.name, "poller"):
+		strings.HasPrefix(m.name, "poller"), m.name == proxyTenantName, m.name == httpTenantName:
 		return w.machines[proxyName]
+	case m.name == podName:
+		return w.machines[podProxyName]
 	case (m.name == programNames[1] || m.name == agentNames[1]) && w.hasBalancer():
 		return w.machines[balancerName]
 	}

@@ -62,6 +62,7 @@ func (w *world) operate(user, input, format string, args ...any) (output string,
 		output, err = p.command(p.ctx, user, input, strings.Fields(line)...)
 		return err
 	})
+	w.checkCommand(line, err)
 	if err != nil {
 		w.logf("kvorum %s: %v", line, err)
 	} else {

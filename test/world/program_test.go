@@ -191,6 +191,8 @@ func (m *machine) concurrency() int {
 func (p *process) checkLoss(holding context.Context, g guarantee) {
 	if cause := context.Cause(holding); errors.Is(cause, tenure.ErrGone) && p.w.era.Load() == 0 {
 		p.w.broken(g, fmt.Errorf("%s has worked beyond its lease: %w", p.name, cause))
+	} else if errors.Is(cause, client.ErrLost) {
+		p.w.unnoticed(fmt.Errorf("%s: %w", p.name, cause))
 	}
 }
 

@@ -63,6 +63,9 @@ const (
 
 	// withFleet replaces the programs and agents with twenty machines of all three kinds, which only follow the folder.
 	withFleet = "fleet"
+
+	// withPlannedWork adds the tenants and the checks of G13. No step counts as a fault, and no excuse applies.
+	withPlannedWork = "planned"
 )
 
 func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }
@@ -70,7 +73,8 @@ func (s schedule) has(option string) bool { return slices.Contains(s.Setup, opti
 func (s schedule) runs(workload string) bool { return !slices.Contains(s.Without, workload) }
 
 func (s schedule) allows(a action) bool {
-	return (a.fits == nil || a.fits(s)) && !slices.ContainsFunc(a.uses, func(workload string) bool { return !s.runs(workload) })
+	return (a.fits == nil || a.fits(s)) && (!a.planned || isPlanned(s)) &&
+		!slices.ContainsFunc(a.uses, func(workload string) bool { return !s.runs(workload) })
 }
 
 // hasTarget reports whether the machine or role that a target names exists in this setup.
@@ -137,15 +141,24 @@ func (s schedule) String() string {
 
 // generate returns the schedule of a seed. Its steps come in bursts, so that they strike during each other's recovery. It
 // uses the named actions with all workloads, or else a random part of both. Idle time costs as much CPU time as any other,
-// so only one run in ten is long: it has pauses, and faults that last for minutes.
+// so only one run in ten is long: it has pauses, and faults that last for minutes. A third of the runs have only planned work
+// instead, as do all if a named action is planned.
 func generate(seed uint64, names []string) schedule {
 	g := generator{random: rand.New(rand.NewPCG(seed, 0)), schedule: schedule{Seed: seed, Strict: true}}
-	g.isLong = g.chance(10)
+	isPlanned := isPlannedSeed(seed)
+	if len(names) > 0 {
+		isPlanned = slices.ContainsFunc(names, func(name string) bool { return actionNamed(name).planned })
+	}
+	g.isLong = g.chance(10) && !isPlanned
 	if g.isLong {
 		g.Pause = duration(between(g.random, 0, 2*recoveryTime))
 	}
 	g.drawSetup()
 	g.drawLimits()
+	if isPlanned {
+		g.plan(names)
+		return g.schedule
+	}
 	for _, name := range names {
 		g.actions = append(g.actions, actionNamed(name))
 	}
@@ -231,7 +244,7 @@ func (g *generator) drawWorkloads() {
 // drawActions takes half of the actions. It prefers those that few runs allow, and the faults of one machine.
 func (g *generator) drawActions() {
 	for _, a := range actions {
-		if a.manual || a.long && !g.isLong {
+		if a.manual || a.planned || a.long && !g.isLong {
 			continue
 		}
 		if g.chance(50) {

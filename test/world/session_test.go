@@ -59,10 +59,10 @@ func (s session) generator(g *generation, random *rand.Rand) *model.Generator {
 }
 
 // sendOne sends a request, and reports whether it has a response.
-func (s session) sendOne(ctx context.Context, random *rand.Rand, generate func(*model.Generator) call) bool {
+func (s session) sendOne(running context.Context, random *rand.Rand, generate func(*model.Generator) call) bool {
 	g := s.w.history.latest()
 	c := generate(s.generator(g, random))
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(running, requestTimeout)
 	defer cancel()
 	o := g.Begin(s.client, c.request)
 	result, err := c.send(ctx)
@@ -71,6 +71,10 @@ func (s session) sendOne(ctx context.Context, random *rand.Rand, generate func(*
 	}
 	if result == nil {
 		s.logf("%v: %v", o, err)
+		// A generated renewal bypasses the layer of the client that repeats it.
+		if _, isRenewal := c.request.(*pb.LeaseKeepAliveRequest); s.protocol.name() == "client" && !isRenewal && running.Err() == nil {
+			s.w.unnoticed(fmt.Errorf("%v: %w", o, err))
+		}
 		pause.For(ctx, 200*time.Millisecond) // or else errors that come at once would multiply the load
 	}
 	return result != nil && err == nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -25,14 +26,7 @@ const (
 // cutOver moves the deployment to a distant standby, as docs/etcd/migration.md describes. The target says whether the promotion
 // is "orderly" or "forced". The members then follow that cluster with empty disks, and an orderly cutover leads back.
 func cutOver(w *world, target string, length time.Duration) {
-	standby, migrator, straggler := w.machines[standbyName], w.machines[migratorName], w.machines[stragglerName]
-	toStandby := map[netip.AddrPort]netip.AddrPort{}
-	for _, name := range memberNames {
-		toStandby[netip.AddrPortFrom(w.machines[name].addr, clientPort)] = netip.AddrPortFrom(standby.addr, clientPort)
-	}
-	migrator.Redirect(toStandby)
-	straggler.Redirect(nil)
-	w.startStandby()
+	toStandby := w.prepareCutover()
 	w.checkLag()
 	eraseMembers := func() (resume func()) { return w.onMembers((*machine).erase) }
 	var resume func()
@@ -42,13 +36,30 @@ func cutOver(w *world, target string, length time.Duration) {
 		resume = w.promote(toStandby, length, eraseMembers)
 	}
 
+	defer w.followStandby(toStandby, resume)()
+	w.promote(nil, length, w.machines[standbyName].erase) // it stays down
+}
+
+// prepareCutover starts the standby, and returns the rules that redirect a client to it.
+func (w *world) prepareCutover() (toStandby map[netip.AddrPort]netip.AddrPort) {
+	toStandby = map[netip.AddrPort]netip.AddrPort{}
+	for _, name := range memberNames {
+		toStandby[netip.AddrPortFrom(w.machines[name].addr, clientPort)] = netip.AddrPortFrom(w.machines[standbyName].addr, clientPort)
+	}
+	w.machines[migratorName].Redirect(toStandby)
+	w.machines[stragglerName].Redirect(nil)
+	w.startStandby()
+	return toStandby
+}
+
+// followStandby resumes the erased members as the standby of the promoted cluster. Those that start before end is called follow it.
+func (w *world) followStandby(toStandby map[netip.AddrPort]netip.AddrPort, resume func()) (end func()) {
 	w.membersFollow.Store(true)
-	defer w.membersFollow.Store(false)
 	resume()
-	migrator.Redirect(nil)
-	straggler.Redirect(toStandby)
+	w.machines[migratorName].Redirect(nil)
+	w.machines[stragglerName].Redirect(toStandby)
 	w.await(progress, stepTimeMax, w.checkMembers)
-	w.promote(nil, length, standby.erase) // it stays down
+	return func() { w.membersFollow.Store(false) }
 }
 
 // followFlags returns the flags with which a server follows the other cluster, if it does.
@@ -196,9 +207,9 @@ func (w *world) migrate(args ...string) {
 	})
 }
 
-func (w *world) redirectClients(to map[netip.AddrPort]netip.AddrPort) {
+func (w *world) redirectClients(to map[netip.AddrPort]netip.AddrPort, except ...string) {
 	for _, m := range w.machines {
-		if !m.isMember() && m.name != stragglerName {
+		if !m.isMember() && m.name != stragglerName && !slices.Contains(except, m.name) {
 			m.Redirect(to)
 		}
 	}

@@ -78,7 +78,7 @@ func (w *world) startCA() {
 			Subject: pkix.Name{Organization: []string{"shop"}}, NotBefore: time.Now(), NotAfter: time.Now().Add(certificateLifetime),
 			ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		}
-		for _, name := range append([]string{foreignName}, memberNames...) {
+		for _, name := range append([]string{foreignName, extraMemberName}, memberNames...) {
 			leaf.IPAddresses = append(leaf.IPAddresses, w.machines[name].addr.AsSlice())
 		}
 		der, err := x509.CreateCertificate(rand.Reader, leaf, ca, public, caKey)

@@ -93,6 +93,10 @@ type world struct {
 	lock     lockHolders
 	releases releases
 	outer    outerFolder
+
+	// Of a planned run.
+	tenancy     tenancy
+	redirection redirection
 }
 
 // latency returns the least time that a packet takes. Most take up to twice as long.
@@ -115,6 +119,8 @@ func newWorld(s schedule, dir string, log io.Writer) *world {
 	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
 	w.addMachines(standbyName, migratorName, stragglerName)
 	w.addMachines(foreignName, readerName, idlerName, directProbeName, proxyProbeName)
+	w.addMachines(tenantNames...)
+	w.addMachines(extraMemberName, podName, podProxyName)
 	for _, limit := range knob.Limits {
 		limit.Lower(s.Limits[limit.Name])
 	}
@@ -126,6 +132,7 @@ func newWorld(s schedule, dir string, log io.Writer) *world {
 func (w *world) run() {
 	w.deploy()
 	stopMonitor, wakeIdler := w.monitor(), w.startIdler()
+	stopTenants := w.startTenants()
 	for _, steps := range w.bursts() {
 		w.striking.Store(true)
 		w.burstSteps.Store(int64(len(steps)))
@@ -139,6 +146,7 @@ func (w *world) run() {
 		w.runOuterPipeline()
 		w.awaitCalm(time.Duration(w.Pause))
 	}
+	stopTenants()
 	together(w.checkEnd, wakeIdler, w.checkWorkers, w.checkTeams, w.checkReplicas)
 	stopMonitor()
 	w.checkAtRest()
@@ -213,6 +221,9 @@ func (w *world) execute(s step, isAlone bool) {
 	}
 	if isAlone && a.brief {
 		defer w.startProbes(s.Target)()
+	}
+	if isPlanned(w.schedule) && a.name != "planned-cutover" || isAlone && a.brief {
+		defer w.startStreams(s)()
 	}
 	target, err := w.resolve(s.Target)
 	if err != nil {
