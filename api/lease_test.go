@@ -11,6 +11,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
@@ -171,6 +174,23 @@ func TestKeepAlive_EndsWithTheStream(t *testing.T) {
 	m.set(func(s *sequencer) { s.mu.status.Learner = true })
 	_, err = begin(t.Context()).Recv()
 	wantFault(t, err, fault.LearnerUnsupported)
+}
+
+func TestKeepAlive_EndsWithEtcdsCodeWithoutLeader(t *testing.T) {
+	m := newMember(t, Options{LeaderTimeout: 30 * time.Millisecond})
+	stream, err := m.lease().LeaseKeepAlive(metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true"))
+	if err == nil {
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv returns the cause of an error
+		_, err = stream.Recv()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.set(func(s *sequencer) { s.mu.status.Leader = 0 })
+	if _, err = stream.Recv(); status.Code(err) != codes.Unavailable {
+		t.Errorf("the idle stream has ended with %v", err)
+	}
+	wantFault(t, err, fault.NoLeader)
 }
 
 // TestLease_CountsAgainstTheQuota fills the disk with leases.

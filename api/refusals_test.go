@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -83,6 +84,38 @@ func TestWithoutLeader(t *testing.T) {
 	wantFault(t, err, fault.NotLeader)
 	wantHTTP(t, m.url+"/health", 503, `{"health":"false","reason":"RAFT NO LEADER"}`+"\n")
 	wantHTTP(t, m.url+"/health?serializable=true", 200, `{"health":"true","reason":""}`)
+}
+
+func TestWithoutLeader_CallsOutlastAShortElection(t *testing.T) {
+	m := newMember(t, Options{})
+	ctx := metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
+	for name, call := range map[string]func() error{
+		"a read": func() error { _, err := m.kv().Range(ctx, get("a")); return err },
+		"a renewal": func() error {
+			stream, err := m.lease().LeaseKeepAlive(ctx)
+			if err == nil {
+				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv returns the cause of an error
+				_, err = stream.Recv()
+			}
+			return err
+		},
+	} {
+		found := make(chan struct{})
+		m.set(func(s *sequencer) { // the grace cannot end on a slow host
+			s.mu.status.Leader, s.mu.status.LeaderLost, s.mu.status.LeaderFound = 0, time.Now().Add(time.Hour), found
+		})
+		// A health check is how clients find a member with a leader, so it does not wait.
+		_, err := healthpb.NewHealthClient(m.conn).Check(ctx, new(healthpb.HealthCheckRequest))
+		wantFault(t, err, fault.NoLeader)
+		time.AfterFunc(50*time.Millisecond, func() {
+			m.set(func(s *sequencer) { s.mu.status.Leader = self })
+			close(found)
+		})
+		if err := call(); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		<-found
+	}
 }
 
 func TestLearner_ServesSerializableReads(t *testing.T) {

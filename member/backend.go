@@ -78,6 +78,8 @@ func (m *Member) Status() backend.Status {
 		Stuck:     m.progress.watchdog.stuck.Load(),
 
 		Interruptions: s.Interruptions(),
+		LeaderLost:    s.LeaderLost,
+		LeaderFound:   s.LeaderFound(),
 	}
 	if s.Recovery != replica.Recovered {
 		status.Recovery, status.Isolated = s.RecoveryChanged(), s.Recovery == replica.Isolated

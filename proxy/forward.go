@@ -319,32 +319,54 @@ func (f *forwarder) forwardStream(m *method, stream grpc.ServerStream) error {
 	if err := asked.CloseSend(); err != nil {
 		return err
 	}
-	for {
+	for isComplete := false; ; {
 		proto.Reset(response)
-		if err := asked.RecvMsg(response); err == io.EOF {
-			return nil
+		if err := asked.RecvMsg(response); err == io.EOF || (err != nil && isComplete) {
+			return nil // a list is complete even if its member fails before it sends the status
 		} else if err != nil {
 			return err
 		}
 		if m.rewrite {
 			f.namespace.Response(response)
 		}
+		isComplete = m.path == pb.KV_RangeStream_FullMethodName && endsList(response)
 		if err := stream.SendMsg(response); err != nil {
 			return err
 		}
 	}
 }
 
+// endsList reports whether a response of a streamed list is the last one. Only that has a header.
+func endsList(response proto.Message) bool {
+	if r, ok := response.(*pb.RangeStreamResponse); ok {
+		return r.GetRangeResponse().GetHeader() != nil
+	}
+	piece, _ := fieldOne(response.ProtoReflect().GetUnknown())
+	_, hasHeader := fieldOne(piece)
+	return hasHeader
+}
+
+// fieldOne returns the nested message with the number 1 in an encoded message.
+func fieldOne(message []byte) (nested []byte, ok bool) {
+	for {
+		num, kind, n := protowire.ConsumeField(message)
+		if n < 0 {
+			return nil, false
+		}
+		if num == 1 && kind == protowire.BytesType {
+			nested, _ = protowire.ConsumeBytes(message[protowire.SizeTag(1):])
+			return nested, true
+		}
+		message = message[n:]
+	}
+}
+
 // observeRevision records the revision in the header, which is the first field
 // of nearly every response.
 func (f *forwarder) observeRevision(response []byte) {
-	num, kind, n := protowire.ConsumeTag(response)
-	if num != 1 || kind != protowire.BytesType {
-		return
-	}
-	header, n := protowire.ConsumeBytes(response[n:])
+	header, _ := fieldOne(response)
 	var cluster, revision uint64
-	for ; n >= 0 && len(header) > 0; header = header[max(n, 0):] {
+	for n := 0; len(header) > 0; header = header[n:] {
 		num, kind, size := protowire.ConsumeTag(header)
 		if size < 0 || kind != protowire.VarintType {
 			return

@@ -555,6 +555,14 @@ func (r *Replica[R]) publish(all bool) {
 	} else {
 		next.recoveryChanged = prev.recoveryChanged
 	}
+	switch hadNoLeader := prev != nil && prev.Leader == 0; {
+	case next.Leader == 0 && hadNoLeader:
+		next.LeaderLost, next.leaderFound = prev.LeaderLost, prev.leaderFound
+	case next.Leader == 0:
+		next.LeaderLost, next.leaderFound = time.Now(), make(chan struct{})
+	case hadNoLeader:
+		defer close(prev.leaderFound)
+	}
 	if prev != nil {
 		if !all && next.Role == Leader && prev.Role == Leader && prev.Term == next.Term {
 			next.Progress, next.Transferee, next.Successor = prev.Progress, prev.Transferee, prev.Successor

@@ -56,7 +56,14 @@ type Status struct {
 
 	Recovery        Recovery
 	recoveryChanged chan struct{}
+
+	// Both are zero while a leader is known.
+	LeaderLost  time.Time // when this member lost its leader, or started
+	leaderFound chan struct{}
 }
+
+// LeaderFound returns a channel that is closed when a later status has a leader. It is nil if this one has.
+func (s *Status) LeaderFound() <-chan struct{} { return s.leaderFound }
 
 // RecoveryChanged returns a channel that is closed when a later status has another Recovery.
 func (s *Status) RecoveryChanged() <-chan struct{} { return s.recoveryChanged }

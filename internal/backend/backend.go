@@ -26,6 +26,10 @@ type Status struct {
 
 	Interruptions uint64 // increases while it has no leader, and after it was frozen
 
+	// While Leader is 0: since when, and a channel that is closed when it changes.
+	LeaderLost  time.Time
+	LeaderFound <-chan struct{}
+
 	Stall health.Stall // work that has made no progress for several seconds; empty: none
 	Stuck bool         // the Raft loop has stopped processing ticks
 

@@ -107,10 +107,7 @@ func (a *Admission) AwaitRecovery(ctx context.Context, isDiagnostic bool) error 
 	limited, cancel := a.limiter.Limited(ctx)
 	defer cancel()
 
-	// A member that has just started usually finds a leader within a moment, and clients do not retry a watch that
-	// fails for lack of one. So that error is delayed for a quarter of the call's time.
-	end, _ := limited.Deadline()
-	grace := time.After(time.Until(end) / 4)
+	grace := time.After(a.leaderGrace(ctx))
 	for ; s.Recovery != nil && !(s.Isolated && isDiagnostic); s = a.backend.Status() {
 		graceIsOver := grace == nil || s.Isolated
 		if graceIsOver && s.Leader == 0 && requiresLeader(ctx) {
@@ -128,6 +125,27 @@ func (a *Admission) AwaitRecovery(ctx context.Context, isDiagnostic bool) error 
 		}
 	}
 	return nil
+}
+
+// leaderGrace returns how long the rejection of a call that requires a leader may be delayed, which is a quarter of its time.
+// A member that has just started or lost its leader usually finds one within a moment, and clients do not retry a watch or
+// renewal that fails for lack of one. At etcd, followers believe in a dead leader for about as long.
+func (a *Admission) leaderGrace(ctx context.Context) time.Duration {
+	return min(timeLeft(ctx), a.limiter.timeout) / 4
+}
+
+// awaitElection holds a call that requires a leader while this member has only just lost it. A member that has been without
+// one for longer than the grace holds no call.
+func (a *Admission) awaitElection(ctx context.Context) {
+	s := a.backend.Status()
+	if s.Leader != 0 || !requiresLeader(ctx) {
+		return
+	}
+	select {
+	case <-s.LeaderFound:
+	case <-time.After(time.Until(s.LeaderLost.Add(a.leaderGrace(ctx)))):
+	case <-ctx.Done():
+	}
 }
 
 // alarmsOf returns the alarms that concern this member. The corruption of another

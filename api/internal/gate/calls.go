@@ -149,6 +149,9 @@ func (m *Method) begin(ctx context.Context, request any, mayHandBack bool) error
 	if err := m.calls.gate.Admission.AwaitRecovery(ctx, m.diagnostic); err != nil {
 		return err
 	}
+	if mayHandBack && m.name != healthpb.Health_Check_FullMethodName { // a check is how clients find a member with a leader
+		m.calls.gate.Admission.awaitElection(ctx)
+	}
 	if err := m.checkCopied(request); err != nil {
 		return err
 	}
@@ -324,6 +327,7 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	if err := c.gate.Admission.AwaitRecovery(ctx, m.diagnostic); err != nil {
 		return err
 	}
+	c.gate.Admission.awaitElection(ctx)
 	if err := m.checkCopied(nil); err != nil {
 		return err
 	}

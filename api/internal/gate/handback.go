@@ -62,7 +62,7 @@ const (
 func (h *HandBack) Holds(ctx context.Context) bool {
 	s := h.backend.Status()
 	unready := s.Recovery != nil || s.Stale
-	return unready || (!h.inContact(s) && h.mayHandBack(ctx))
+	return unready || (s.Leader == 0 && requiresLeader(ctx)) || (!h.inContact(s) && h.mayHandBack(ctx))
 }
 
 func (h *HandBack) inContact(s backend.Status) bool {

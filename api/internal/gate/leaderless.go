@@ -24,9 +24,8 @@ type leaderless struct {
 	}
 }
 
-// checks is how often the leader is checked during the timeout. Streams end if there is
-// none each time.
-const checks = 3
+// checks is how often the leader is checked during the timeout.
+const checks = 6
 
 func newLeaderless(status func() backend.Status, timeout time.Duration) *leaderless {
 	l := &leaderless{status: status, timeout: timeout}
@@ -73,17 +72,13 @@ func (l *leaderless) watchLeader(stop <-chan struct{}, stopped chan<- struct{}) 
 	defer close(stopped)
 	tick := time.NewTicker(l.timeout / checks)
 	defer tick.Stop()
-	missed := 0
 	for {
 		select {
 		case <-stop:
 			return
 		case <-tick.C:
 		}
-		if missed++; l.status().Leader != 0 {
-			missed = 0
-		}
-		if missed >= checks {
+		if s := l.status(); s.Leader == 0 && time.Since(s.LeaderLost) >= l.timeout {
 			l.endAll()
 		}
 	}

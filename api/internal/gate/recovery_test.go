@@ -39,3 +39,25 @@ func TestAwaitRecovery_WaitsBrieflyForARequiredLeader(t *testing.T) {
 		})
 	}
 }
+
+// leaderlessMember has lost its leader, and never finds one.
+type leaderlessMember struct {
+	Backend
+	lost time.Time
+}
+
+func (m leaderlessMember) Status() backend.Status { return backend.Status{LeaderLost: m.lost} }
+
+func TestAwaitElection_CountsFromTheLossOfTheLeader(t *testing.T) {
+	for ago, want := range map[time.Duration]time.Duration{0: 2 * time.Second, time.Second: time.Second, time.Minute: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			a := Admission{backend: leaderlessMember{lost: began.Add(-ago)}, limiter: &Limiter{timeout: 8 * time.Second}}
+			a.awaitElection(t.Context())
+			a.awaitElection(metadata.NewIncomingContext(t.Context(), metadata.Pairs("hasleader", "true")))
+			if took := time.Since(began); took != want {
+				t.Errorf("%v after the loss, a call waits for %v, want %v", ago, took, want)
+			}
+		})
+	}
+}

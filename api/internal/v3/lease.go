@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/rpc"
@@ -94,7 +95,7 @@ func interruptWithoutLeader(ctx context.Context) (stop func() bool) {
 	call, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ InterruptReceive(error) })
 	return context.AfterFunc(ctx, func() {
 		if cause := context.Cause(ctx); ok && cause == fault.NoLeader {
-			call.InterruptReceive(cause)
+			call.InterruptReceive(gate.StatusOf(cause))
 		}
 	})
 }

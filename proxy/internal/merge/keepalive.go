@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -232,19 +233,23 @@ func (r *renewer) send(lease int64) {
 // run keeps the stream connected until the last client has left.
 func (r *renewer) run() {
 	var retry pause.Backoff
+	var leaderless time.Time // when the current series of errors without a leader began, or zero
 	for {
 		received, err := r.serve()
 		if r.ctx.Err() != nil {
 			return
 		}
-		if final(err) {
+		if received {
+			retry, leaderless = pause.Backoff{}, time.Time{}
+		}
+		if leaderless.IsZero() && isNoLeader(err) {
+			leaderless = time.Now()
+		}
+		if final(err) && (!isNoLeader(err) || time.Since(leaderless) >= leaderWait) {
 			r.fail(err)
 			return
 		}
 		r.of.options.Logger.Debug("a stream to a member broke and is opened again", "error", err)
-		if received {
-			retry = pause.Backoff{}
-		}
 		if !retry.Wait(r.ctx) {
 			return
 		}

@@ -2,12 +2,17 @@ package merge
 
 import (
 	"context"
+	"errors"
 	"io"
+	"math"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/fault"
 )
 
 func TestKeepAlives(t *testing.T) {
@@ -73,6 +78,37 @@ func TestKeepAlives(t *testing.T) {
 		t.Errorf("%d asked, %d sent", asked.Value(), sent.Value())
 	}
 	t.Logf("%d keep-alives of clients, %d upstream, on %d streams", asked.Value(), sent.Value(), s.opened)
+}
+
+// leaderlessMember rejects some streams for lack of a leader.
+type leaderlessMember struct {
+	leaseMember
+	rejections *atomic.Int64
+}
+
+func (m leaderlessMember) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	if m.rejections.Add(-1) >= 0 {
+		return refusal(fault.NoLeader)
+	}
+	return m.leaseMember.LeaseKeepAlive(stream)
+}
+
+func TestKeepAlives_EndOnlyIfNoMemberHasALeader(t *testing.T) {
+	for rejections, want := range map[int64]error{1: nil, math.MaxInt64: refusal(fault.NoLeader)} {
+		m := leaderlessMember{leaseMember{store: newStore()}, new(atomic.Int64)}
+		m.rejections.Store(rejections)
+		k := NewKeepAlives(KeepAliveOptions{Upstream: serve(t, func(server grpc.ServiceRegistrar) { pb.RegisterLeaseServer(server, m) })})
+		t.Cleanup(k.Close)
+		conn := serve(t, func(server grpc.ServiceRegistrar) { pb.RegisterLeaseServer(server, leaseServer{k: k}) })
+		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
+		if err == nil {
+			_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv returns the cause of an error
+			_, err = stream.Recv()
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("after %d rejections: got %v, want %v", rejections, err, want)
+		}
+	}
 }
 
 type leaseServer struct {

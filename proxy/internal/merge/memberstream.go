@@ -138,8 +138,10 @@ func final(err error) bool {
 	case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition, codes.Unimplemented:
 		return true
 	}
-	return status.Convert(err).Message() == fault.NoLeader.Text
+	return isNoLeader(err)
 }
+
+func isNoLeader(err error) bool { return status.Convert(err).Message() == fault.NoLeader.Text }
 
 // fail ends all clients that depend on a stream.
 func (w *Watches) fail(s *memberStream, err error) {
