@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
 // Session is the client of a command, and the connections behind it. Its Timeout is --command-timeout.
@@ -55,6 +56,9 @@ func (s *Session) Explain(ctx context.Context, err error) *exit.Failure {
 	case f != nil:
 	case responded && s.options.exitByStatus && isOwn(response):
 		f = &exit.Failure{Code: exitOfStatus(response.Status), Err: err}
+		if failover.Misdirected(response) { // a standby's status is 400 up to version 0.9, and 503 since
+			f.Code = exit.BadArgs
+		}
 	case s.options.lazy && !responded && !coord.Denied(err):
 		f = &exit.Failure{Code: exit.Error, Err: libraryError(err)}
 	default:

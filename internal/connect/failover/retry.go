@@ -34,8 +34,20 @@ func Moved(err error) bool { return errors.Is(err, ErrUnavailable) || errors.Is(
 
 // Unavailable reports whether an HTTP status means that its endpoint cannot serve a request, although another one may.
 func Unavailable(httpStatus int) bool {
-	const canceled = 499 // a server that shuts down cancels its requests
+	const canceled = 499 // up to version 0.9, a server that shuts down cancels its requests with this status
 	return httpStatus == http.StatusServiceUnavailable || httpStatus == canceled
+}
+
+// repeatedStatuses are those after which the manual tells HTTP clients to repeat a request.
+var repeatedStatuses = []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
+
+// HTTPStatus returns the status of an error on /api/v1, given the usual one for its gRPC code. HTTP clients thus repeat
+// exactly what Transient does.
+func HTTPStatus(err error, usual int) int {
+	if Transient(err) && !slices.Contains(repeatedStatuses, usual) && usual != http.StatusTooManyRequests {
+		return http.StatusServiceUnavailable
+	}
+	return usual
 }
 
 // Transient reports whether a gRPC call or an HTTP request may succeed when it is repeated. It may have been executed. No such
@@ -47,8 +59,7 @@ func Transient(err error) bool {
 	var response interface{ HTTPStatus() int }
 	if errors.As(err, &response) {
 		const noResponse = 0
-		lost := []int{noResponse, http.StatusRequestTimeout, http.StatusBadGateway, http.StatusGatewayTimeout}
-		if s := response.HTTPStatus(); Unavailable(s) || slices.Contains(lost, s) {
+		if s := response.HTTPStatus(); Unavailable(s) || slices.Contains(repeatedStatuses, s) || s == noResponse || s == http.StatusRequestTimeout {
 			return true
 		}
 	}

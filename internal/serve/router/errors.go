@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
 // WriteError sends the response for an error.
@@ -27,7 +28,7 @@ func errorResponse(err error, grants []string) coord.Response {
 	case coord.Is(err, rpctypes.ErrRequestTooLarge):
 		return coord.JSON(http.StatusRequestEntityTooLarge, body)
 	}
-	return coord.JSON(runtime.HTTPStatusFromCode(s.Code()), body)
+	return coord.JSON(failover.HTTPStatus(s.Err(), runtime.HTTPStatusFromCode(s.Code())), body)
 }
 
 // withDetails returns one JSON object with the fields of both arguments.
