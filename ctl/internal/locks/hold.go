@@ -162,9 +162,12 @@ func (h *Holder) awaitLock(ctx context.Context, cmd *cobra.Command, s coord.Stor
 	var interrupted time.Time // of the last transient error
 	var causes outage.Causes
 	r.Retrying = func(err error) {
+		if time.Since(interrupted) > r.TTL+r.Timeout { // a renewal has succeeded since, so this is another outage
+			causes.End()
+		}
 		interrupted = time.Now()
-		if (h.isPatient() || failover.Misdirected(err)) && causes.Add(err) { // at a wrong endpoint, this wait never ends
-			fmt.Fprintf(cli.Diagnostics(cmd), "Waiting: %s.\n", status.Convert(err).Message())
+		if cause := status.Convert(err).Message(); causes.Add(err) {
+			fmt.Fprintf(cli.Diagnostics(cmd), "Waiting: %s.\n%s\n", cause, outage.Remedy(cause))
 		}
 	}
 	var retry pause.Backoff

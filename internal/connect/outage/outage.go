@@ -1,4 +1,4 @@
-// Package outage decides which errors of a retry loop are worth logging.
+// Package outage decides which errors of a retry loop are worth logging, and names their remedies.
 //
 // Logging only the first would hide why an outage lasts: a member shuts down, and returns with a certificate that the
 // client rejects. Logging each change of the text would flood the log, because attempts alternate between members, and

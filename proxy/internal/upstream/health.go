@@ -7,9 +7,10 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 )
 
-// logHealth logs when members become available, and when none is left.
+// logHealth logs when members become available. While none is, it logs each new cause with its remedy.
 func (u *Upstream) logHealth() {
 	members := u.Members()
 	var names []string
@@ -18,17 +19,33 @@ func (u *Upstream) logHealth() {
 			names = append(names, m.Address)
 		}
 	}
-	serving := len(names) > 0
-	if u.logged != nil && serving == *u.logged {
+	if len(names) > 0 {
+		if u.outage.End() || !u.hasConnected {
+			u.options.Logger.Info("connected to members", "endpoints", names)
+		}
+		u.hasConnected = true
 		return
 	}
-	u.logged = &serving
-	if serving {
-		u.options.Logger.Info("connected to members", "endpoints", names)
-		return
+	causes := []string{noEndpoints}
+	if len(members) > 0 {
+		causes = nil
 	}
-	u.options.Logger.Warn("no member is available; calls wait for one and then fail", "reason", reasons(members))
+	for _, m := range members {
+		causes = append(causes, m.Reason)
+	}
+	var remedies []string
+	for _, cause := range causes {
+		if remedy := outage.Remedy(cause); u.outage.Add(errors.New(cause)) && !slices.Contains(remedies, remedy) {
+			remedies = append(remedies, remedy)
+		}
+	}
+	if len(remedies) > 0 {
+		u.options.Logger.Warn("no member is available; calls wait for one and then fail",
+			"reason", reasons(members), "remedy", strings.Join(remedies, " "))
+	}
 }
+
+const noEndpoints = "there are no endpoints"
 
 // Budget returns the pace that the members have reported.
 func (u *Upstream) Budget() *heartbeat.Budget { return u.pool.Budget() }
@@ -45,7 +62,7 @@ func (u *Upstream) Health() error {
 // reasons returns why each member is not healthy.
 func reasons(members []failover.Member) string {
 	if len(members) == 0 {
-		return "there are no endpoints"
+		return noEndpoints
 	}
 	var all []string
 	for _, m := range members {

@@ -28,6 +28,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 )
 
 // Options of an Upstream. Endpoints or Lookup is required.
@@ -86,7 +87,8 @@ type Upstream struct {
 	reads      checkReads
 
 	// Owned by Run.
-	logged *bool // whether a member was healthy according to the log; nil: not logged yet
+	outage       outage.Causes // those that are logged
+	hasConnected bool          // a member has been healthy
 }
 
 // New returns an Upstream that connects at once. The caller runs and closes it.
