@@ -56,6 +56,16 @@
 // It fails if an action never took effect in twenty
 // steps, or if 500 runs have missed an action or a limit.
 //
+// # Planned work
+//
+// A third of the runs check G13. They have only planned work, one step at a time, and half of their steps meet a good rollout. No step
+// counts as a fault, so no excuse applies; only G1 still excludes the reads at a superseded source. Four tenants keep a queue and a
+// lock busy: two with package client, one over HTTP and one with the commands. Each call must succeed within two seconds of the longest
+// time that it has taken before the first step. Their jobs have one attempt, and each must run once and in time. The members keep
+// their version, so an upgrade is only a rolling restart here.
+//
+// During planned work and single faults, etcd's client also keeps streams that require a leader, and the ended ones are counted.
+//
 // # Recovery and leaks
 //
 // A fault excuses the machine that it strikes, and the clients behind it. All other clients are checked while it lasts,

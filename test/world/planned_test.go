@@ -49,7 +49,7 @@ func (g *generator) plan(names []string) {
 		if len(targets) > 0 {
 			s.Target = g.drawTarget(targets)
 		}
-		s.InRollout = g.runs(folderWorkload) && g.chance(50)
+		s.InRollout = g.runs(folderWorkload) && g.chance(50) && name != "planned-cutover" // G13 excludes that
 		g.Steps = append(g.Steps, s)
 	}
 	for range 3 + g.random.IntN(4) {

@@ -182,7 +182,18 @@ const expiryDelay = time.Second
 //
 // A token can also expire during a long poll, even a new one. The poll then continues for the rest of its parameter
 // "wait".
-func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
+func (c *Client) Do(ctx context.Context, q Request) (r Response, err error) {
+	if !q.Idempotent { // a route makes several calls, so a rejected request may have had an effect
+		return c.do(ctx, q)
+	}
+	err = c.options.Pool.OutlastCutover(ctx, func() error {
+		r, err = c.do(ctx, q)
+		return err
+	})
+	return r, err
+}
+
+func (c *Client) do(ctx context.Context, q Request) (Response, error) {
 	if cmp.Or(q.Method, http.MethodGet) != http.MethodGet {
 		if err := c.options.Pool.AdmitWrite(ctx); err != nil {
 			return Response{}, err

@@ -36,7 +36,7 @@
 //     Canceled or DeadlineExceeded before its context does, so Pool.invoke hides those codes.
 //  2. Package coord logs in and repeats a put whose token was rejected. Only it knows the password.
 //  3. Pool.write gives the put an ID and a position. If the first attempt is rejected because that position is too old,
-//     it starts over with a new one.
+//     it starts over with a new one. It also starts over while a cutover is in progress (cutover.go).
 //  4. Pool.writeOnce repeats a put whose outcome is uncertain, with the same ID, for at most repeatTimeout. Before each
 //     attempt it confirms that the cluster still has the lineage in which the ID is recorded.
 //  5. Pool.deliver tries one endpoint after the other while they reject the put without executing it. That needs no ID

@@ -94,7 +94,7 @@ func (p *Pool) invoke(
 	}
 	switch rule {
 	case takesID:
-		err = p.write(ctx, r)
+		err = p.OutlastCutover(ctx, func() error { return p.write(ctx, r) })
 	case repeats:
 		_, _, err = p.deliver(ctx, plan{request: r, awaits: aRead})
 	case claims:
@@ -144,7 +144,7 @@ func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 		if p.options.Proxy && e == nil && errors.Is(err, ErrUnavailable) && !c.repeatsWrite() {
 			holdRejected(ctx) // only excluded endpoints are connected
 		}
-		if errors.Is(err, errForeign) {
+		if errors.Is(err, errForeign) || (p.options.Proxy && e == nil && status.Code(err) == codes.Unavailable) {
 			err = ErrUnavailable // callers know that this one was not executed
 		}
 		// Without an endpoint, the call has used a side connection, or has found no connection.

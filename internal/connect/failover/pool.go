@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -41,6 +42,8 @@ type Pool struct {
 	running sync.WaitGroup
 	budget  heartbeat.Budget
 	copies  chan struct{} // has an element for each pending copy of a unary call
+
+	superseded atomic.Pointer[time.Time] // the first rejection by a superseded source since a write has succeeded; may be nil
 
 	mu struct {
 		sync.Mutex
