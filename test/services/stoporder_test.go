@@ -30,7 +30,7 @@ func kubelet(t *testing.T, _ string) bool {
 	_, text, _ := strings.Cut(string(guide), "```yaml\n")
 	text, _, _ = strings.Cut(text, "```")
 	type container struct {
-		Args          []string
+		Command       []string
 		RestartPolicy string `yaml:"restartPolicy"`
 	}
 	var pod struct {
@@ -40,7 +40,7 @@ func kubelet(t *testing.T, _ string) bool {
 	}
 	cluster.Must(t, yaml.Unmarshal([]byte(text), &pod))
 	return slices.ContainsFunc(pod.Spec.InitContainers, func(c container) bool {
-		return slices.Contains(c.Args, "proxy") && c.RestartPolicy == "Always"
+		return slices.Contains(c.Command, "proxy") && c.RestartPolicy == "Always"
 	})
 }
 
