@@ -145,16 +145,7 @@ func TestIdempotencyKey_OutlastsTheKeyOfAJob(t *testing.T) {
 	if _, err := c.c.Compact(t.Context(), revision+1); err != nil {
 		t.Fatal(err)
 	}
-	r, _ := http.NewRequestWithContext(t.Context(), "POST", "http://"+hosts[0]+strings.Fields(added.line)[1], strings.NewReader(added.body))
-	r.Header.Set("Idempotency-Key", added.id)
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	if body, _ := io.ReadAll(response.Body); !strings.Contains(string(body), fault.AttemptTooOld.Text) {
-		t.Errorf("after a compaction, the late attempt gets %d %s", response.StatusCode, body)
-	}
+	added.want(c, hosts[0], `200 {"id":1,"duplicate":true}`)
 }
 
 func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -39,7 +41,7 @@ func (ps *Plans) newWrite(p Plan) (*Write, error) {
 	return w, err
 }
 
-// Propose is Writes.ProposeOnce for a plan. It returns the response, or a status.
+// Propose is Writes.ProposeOnce for a plan. It returns the response, a refusal of package queueplan, or a status.
 func (ps *Plans) Propose(ctx context.Context, p Plan) (proto.Message, error) {
 	w, err := ps.newWrite(p)
 	if err != nil {
@@ -50,7 +52,11 @@ func (ps *Plans) Propose(ctx context.Context, p Plan) (proto.Message, error) {
 	out, err := ps.gate.Writes.propose(ctx, w)
 
 	call := Messages{Request: p.Outline, RequestBytes: w.size, User: w.User()}
+	refusal := fault.Of(err)
+	isResult := refusal == queueplan.ErrFull || refusal == queueplan.ErrUnknown || refusal == queueplan.ErrLeaseGone
 	switch {
+	case isResult: // the caller handles it, so it must not count as a failed call
+		call.Request, err = new(pb.TxnRequest), nil
 	case out.Planned != nil:
 		call.Request, call.Response = out.Planned.Request, out.Planned.Response
 	case err == nil: // a repetition, which has written nothing
@@ -58,7 +64,11 @@ func (ps *Plans) Propose(ctx context.Context, p Plan) (proto.Message, error) {
 	}
 	clients := ps.gate.Clients
 	cost := usage.Call{Meter: clients.Meter(clients.Of(ctx), KeyOf(p.Outline)), Received: w.size, Writes: len(out.Events) > 0}
-	return out.Response, ps.txn.End(ctx, w.began, err, cost, func() Messages { return call })
+	err = ps.txn.End(ctx, w.began, err, cost, func() Messages { return call })
+	if isResult {
+		return nil, refusal
+	}
+	return out.Response, err
 }
 
 // IsRepetition reports whether the cluster has a record of the call's request ID. It proposes nothing.

@@ -308,6 +308,7 @@ type ClaimRequest struct {
 	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	Workers       []*Worker              `protobuf:"bytes,3,rep,name=workers,proto3" json:"workers,omitempty"`
+	Probe         bool                   `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"` // propose nothing, and only report whether the call is a repetition
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -361,6 +362,13 @@ func (x *ClaimRequest) GetWorkers() []*Worker {
 		return x.Workers
 	}
 	return nil
+}
+
+func (x *ClaimRequest) GetProbe() bool {
+	if x != nil {
+		return x.Probe
+	}
+	return false
 }
 
 type Worker struct {
@@ -1187,11 +1195,12 @@ const file_queue_proto_rawDesc = "" +
 	"\vhttp_status\x18\x01 \x01(\x05R\n" +
 	"httpStatus\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1a\n" +
-	"\bexceeded\x18\x04 \x01(\tR\bexceededJ\x04\b\x02\x10\x03\"r\n" +
+	"\bexceeded\x18\x04 \x01(\tR\bexceededJ\x04\b\x02\x10\x03\"\x88\x01\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12.\n" +
-	"\aworkers\x18\x03 \x03(\v2\x14.kvorum.queue.WorkerR\aworkers\".\n" +
+	"\aworkers\x18\x03 \x03(\v2\x14.kvorum.queue.WorkerR\aworkers\x12\x14\n" +
+	"\x05probe\x18\x04 \x01(\bR\x05probe\".\n" +
 	"\x06Worker\x12\x10\n" +
 	"\x03ttl\x18\x01 \x01(\x03R\x03ttl\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x94\x01\n" +

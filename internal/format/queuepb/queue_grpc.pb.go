@@ -43,7 +43,7 @@ type QueuesClient interface {
 	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
 	Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
-	// it writes nothing, and only reports whether the call is a repetition.
+	// it needs no space, and only finds the record of that ID.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
 	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
 	Take(ctx context.Context, in *TakeRequest, opts ...grpc.CallOption) (*TakeResponse, error)
@@ -137,7 +137,7 @@ type QueuesServer interface {
 	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
 	Put(context.Context, *PutRequest) (*PutResponse, error)
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
-	// it writes nothing, and only reports whether the call is a repetition.
+	// it needs no space, and only finds the record of that ID.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
 	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
 	Take(context.Context, *TakeRequest) (*TakeResponse, error)

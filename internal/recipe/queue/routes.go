@@ -264,11 +264,8 @@ func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
 	t := Take{TTL: ttl, Wait: wait, Worker: clip(cmp.Or(r.Params.Get("worker"), host)), ID: requestIDOf(r).Text}
-	var err error
-	if t.IsRepetition, err = m.queue(name).hasClaimed(r.Context(), r.Store, t.ID); err != nil {
-		return nil, err
-	}
-	c, err := m.Take(r.Context(), callerOf(r), name, t)
+	t.IsRepetition = t.ID != "" && r.Header.Get(requestid.RepetitionHeader) != ""
+	c, err := m.takeUnmarked(r.Context(), callerOf(r), name, t)
 	if c == nil {
 		return nil, err
 	}

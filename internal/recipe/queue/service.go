@@ -115,7 +115,7 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 	if !member.Plans(ctx) {
 		return nil, errEarlierFormat
 	}
-	if len(r.Workers) == 0 {
+	if r.Probe {
 		return &queuepb.ClaimResponse{Repeated: member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)})}, nil
 	}
 	propose := func(ctx context.Context, _ Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
@@ -40,13 +42,21 @@ type Claim struct {
 //
 // A take may need several commands, because another host may be faster, or a command may find only jobs to bury. A request ID can
 // belong to only one command. So the commands get the IDs ID#0, ID#1 and so on, and the first one that claims a job ends the take. A
-// repetition, at any host, begins with the same sequence without waiting. It gets the recorded outcomes, and thereby the claim whose
-// response was lost. Its first new command also ends an earlier attempt that is still waiting, which finds that record at its next turn.
+// repetition, at any host, first sends the same sequence without a worker. It gets the recorded outcomes, and thereby the claim whose
+// response was lost. Its first new command claims nothing, but ends an earlier attempt that is still waiting, which finds that record at
+// its next turn.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
-	q, arrived := m.queue(name), time.Now()
-	t.TTL = cmp.Or(t.TTL, TTLDefault)
-	catchesUp, waits := t.IsRepetition, !t.IsRepetition
-	for step := 0; ctx.Err() == nil; step++ {
+	q, arrived, step := m.queue(name), time.Now(), 0
+	for catchesUp := t.IsRepetition; catchesUp; step++ {
+		claim, r, err := q.claim(ctx, c, stepID(t.ID, step))
+		if claim != nil || failover.Transient(err) {
+			return claim, err
+		}
+		catchesUp = r.GetRepeated() // a store that rejects the call has no such record
+	}
+
+	worker := &queuepb.Worker{Ttl: int64(cmp.Or(t.TTL, TTLDefault)), Name: t.Worker}
+	for waits := true; ctx.Err() == nil; step++ {
 		turn, endTurn := context.WithCancel(ctx)
 		if waits {
 			if hasTurn, err := q.awaitTurn(turn, c, arrived, t.Wait); !hasTurn {
@@ -54,21 +64,41 @@ func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Clai
 				return nil, err
 			}
 		}
-		claim, r, err := q.claim(ctx, c, t, step)
+		claim, r, err := q.claim(ctx, c, stepID(t.ID, step), worker)
 		endTurn()
 		switch {
 		case claim != nil || err != nil:
 			return claim, err
-		case r.Incomplete, r.Repeated && catchesUp:
+		case r.Incomplete:
 			waits = false
 		case r.Repeated && t.ID != "", time.Since(arrived) >= t.Wait:
 			return nil, nil
 		default:
-			catchesUp, waits = false, true
+			waits = true
 			q.waiting.missed.Store(true)
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// takeUnmarked is Take for a caller that does not mark its repetitions. A probe finds the record of an earlier attempt without a write.
+// It is repeated after the wait, during which that attempt may have claimed a job.
+func (m *Module) takeUnmarked(ctx context.Context, c Caller, name string, t Take) (claim *Claim, err error) {
+	q := m.queue(name)
+	if !t.IsRepetition {
+		t.IsRepetition, err = q.hasClaimed(ctx, c.Store, t.ID)
+	}
+	if err == nil {
+		claim, err = m.Take(ctx, c, name, t)
+	}
+	if claim != nil || err != nil || t.IsRepetition || t.Wait == 0 {
+		return claim, err
+	}
+	if t.IsRepetition, err = q.hasClaimed(ctx, c.Store, t.ID); !t.IsRepetition {
+		return nil, err
+	}
+	t.Wait = 0
+	return m.Take(ctx, c, name, t)
 }
 
 // stepID returns the request ID of a command of a take. It needs no position: at worst, a late attempt claims another job.
@@ -79,28 +109,27 @@ func stepID(id string, step int) RequestID {
 	return RequestID{Text: id + "#" + strconv.Itoa(step)}
 }
 
-// hasClaimed reports whether a take with an ID has executed a command, for a caller that does not mark its repetitions.
+// hasClaimed reports whether a take with an ID has executed a command.
 func (q *queue) hasClaimed(ctx context.Context, s coord.Store, id string) (bool, error) {
 	if id == "" {
 		return false, nil
 	}
-	r, err := queuepb.NewQueuesClient(s.Conn).Claim(stepID(id, 0).attach(ctx), &queuepb.ClaimRequest{Queue: q.name})
+	r, err := queuepb.NewQueuesClient(s.Conn).Claim(stepID(id, 0).attach(ctx), &queuepb.ClaimRequest{Queue: q.name, Probe: true})
 	if failover.Transient(err) {
 		return false, err
 	}
 	return r.GetRepeated(), nil // earlier versions reject the call, and have no such record
 }
 
-// claim executes one command of a take. The claim is nil if the response has none.
-func (q *queue) claim(caller context.Context, c Caller, t Take, step int) (*Claim, *queuepb.ClaimResponse, error) {
+// claim executes one command of a take, for at most one worker. The claim is nil if the response has none.
+func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ...*queuepb.Worker) (*Claim, *queuepb.ClaimResponse, error) {
 	// The command may take effect after its caller has left, so wait for the outcome in any case.
 	ctx, cancel := q.module.writeContext()
 	defer cancel()
 	began := time.Now()
-	request := &queuepb.ClaimRequest{Queue: q.name, Workers: []*queuepb.Worker{{Ttl: int64(t.TTL), Name: t.Worker}}}
-	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(stepID(t.ID, step).attach(ctx), request)
-	if LacksService(err) {
-		r, err = q.assign(ctx, c, request.Workers, q.raceToClaim)
+	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(id.attach(ctx), &queuepb.ClaimRequest{Queue: q.name, Workers: workers})
+	if LacksService(err) && len(workers) > 0 {
+		r, err = q.assign(ctx, c, workers, q.raceToClaim)
 	}
 	if err != nil || len(r.Claims) == 0 || r.Claims[0].Receipt == "" {
 		return nil, r, err
@@ -111,8 +140,10 @@ func (q *queue) claim(caller context.Context, c Caller, t Take, step int) (*Clai
 		return nil, r, err
 	}
 
-	if caller.Err() != nil && (t.ID == "" || !r.Recorded) { // no repetition can get this claim
-		q.undo(ctx, c.Store, receipt, granted.Job)
+	if caller.Err() != nil {
+		if !r.Repeated { // otherwise another attempt may have delivered it
+			q.undo(ctx, c.Store, receipt, granted.Previous)
+		}
 		return nil, r, caller.Err()
 	}
 	if r.Repeated { // an unknown part of its TTL has passed
@@ -125,7 +156,7 @@ func (q *queue) claim(caller context.Context, c Caller, t Take, step int) (*Clai
 	}
 	claim := &Claim{Job: jobOf(receipt.ID, granted.Job), Body: granted.Body, Receipt: receipt, Began: began}
 	switch {
-	case t.ID == "":
+	case id.Text == "":
 	case r.Repeated:
 		claim.result = requestid.Repeated
 	case r.Recorded:
@@ -134,11 +165,12 @@ func (q *queue) claim(caller context.Context, c Caller, t Take, step int) (*Clai
 	return claim, r, nil
 }
 
-// undo takes back the attempt of a worker that will not receive its claim. If that fails, the claim expires.
-func (q *queue) undo(ctx context.Context, s coord.Store, r Receipt, job []byte) {
-	record := queueplan.ParseRecord(job)
-	record.Attempts--
-	txn := ifClaimed(q.Keys, r, kv.Delete(q.Of(queueplan.Claims, r.ID)), kv.Put(q.Of(queueplan.Jobs, r.ID), record.Encode(), 0))
+// undo takes back the attempt of a worker that has left, unless its repetition has received the claim, and so has renewed it. If that
+// fails, the claim expires.
+func (q *queue) undo(ctx context.Context, s coord.Store, r Receipt, previous []byte) {
+	key := q.Of(queueplan.Claims, r.ID)
+	txn := ifClaimed(q.Keys, r, kv.Delete(key), kv.Put(q.Of(queueplan.Jobs, r.ID), previous, 0))
+	txn.Compare = append(txn.Compare, &pb.Compare{Key: []byte(key), Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: 1}})
 	_, _ = s.KV.Txn(coord.WithQuotaReserve(ctx), txn)
 }
 

@@ -258,6 +258,50 @@ func TestTake_RepetitionEndsAnAttemptThatStillWaits(t *testing.T) {
 	})
 }
 
+func TestTake_KeepsAClaimThatItsRepetitionHasDelivered(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		c.put(Put{})
+		ctx, leave := context.WithCancel(t.Context())
+		var delivered *Claim
+		slow := c.atNewHost().as("", func(call memstore.Call) error {
+			err := call.Execute()
+			if call.Method == "Claim" {
+				leave()
+				delivered = c.take(Take{ID: "take", IsRepetition: true}, 1)
+			}
+			return err
+		})
+		if _, err := slow.module.Take(ctx, slow.caller, name, Take{ID: "take"}); !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		c.check(c.acknowledge(delivered))
+	})
+}
+
+func TestTake_UnmarkedRepetitionGetsTheClaimOfAnAttemptThatStillWaits(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		var abandoned sync.WaitGroup
+		defer abandoned.Wait()
+		abandoned.Go(func() { c.take(Take{ID: "take", Wait: time.Hour}, 1) })
+		synctest.Wait()
+		time.AfterFunc(time.Second, func() { c.put(Put{}) })
+		if claim, err := c.module.takeUnmarked(t.Context(), c.caller, name, Take{ID: "take", Wait: 5 * time.Second}); claim == nil {
+			t.Errorf("the claim is lost: %v", err)
+		}
+	})
+}
+
+func TestTake_RepetitionOfAnIdleWorkerNeedsNoLease(t *testing.T) {
+	withQueue(t, func(t *testing.T, c client) {
+		c.as("", func(call memstore.Call) error {
+			if call.Method == "LeaseGrant" {
+				return rpctypes.ErrGRPCNoSpace
+			}
+			return call.Execute()
+		}).take(Take{ID: "take", IsRepetition: true, Wait: time.Second}, 0)
+	})
+}
+
 func TestTake_OneJobWakesOneOfManyWorkers(t *testing.T) {
 	withMember(t, func(t *testing.T, c client) {
 		var claims, taken atomic.Int64

@@ -80,10 +80,15 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 		return err
 	}
 	byHTTP := func() error {
+		header := http.Header{}
+		header.Set(requestid.Header, id.text)
+		if id.isRepetition {
+			header.Set(requestid.RepetitionHeader, "1")
+		}
 		r, err := w.Conn.API.Do(ctx, apiclient.Request{
 			Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: timeout,
 			Query:      url.Values{"ttl": {w.TTL.String()}, "wait": {wait.String()}, "worker": {w.name}},
-			Header:     http.Header{http.CanonicalHeaderKey(requestid.Header): {id.text}},
+			Header:     header,
 			Idempotent: !w.Drain, // where the ID is ignored, a claim whose response is lost expires
 		})
 		if err != nil || r.Status == http.StatusNoContent {
@@ -116,7 +121,7 @@ func (w *Worker) onClaim(
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, w.Conn.Timeout) // the pool leaves a member that hangs
+		ctx, cancel := context.WithTimeout(ctx, byHTTP.Timeout) // the pool then avoids that member
 		defer cancel()
 		return byGRPC(ctx, receipt)
 	}, func() (err error) {

@@ -27,9 +27,6 @@ import (
 // pollTime is how long a take waits for a job.
 const pollTime = 10 * time.Second
 
-// settleTimeout limits the time that a stopping worker spends on a take that it has canceled.
-const settleTimeout = time.Second
-
 // ConcurrencyMax limits Worker.Concurrency.
 const ConcurrencyMax = 1000
 
@@ -78,7 +75,6 @@ func (w *Worker) loop(ctx context.Context) error {
 		retry pause.Backoff
 		id    takeID
 	)
-	defer w.settle(ctx, &id)
 	wait := pollTime
 	if w.Drain {
 		wait = 0
@@ -116,18 +112,6 @@ func isInterruption(err error) bool {
 func (w *Worker) recovered() {
 	if w.outage.End() {
 		w.Logf("the queue is available again")
-	}
-}
-
-// settle gives back the job that the last take may have claimed without a response, so that it loses no attempt.
-func (w *Worker) settle(ctx context.Context, id *takeID) {
-	if !id.isRepetition {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTimeout)
-	defer cancel()
-	if j, _ := w.take(ctx, id, 0); j != nil {
-		_, _ = w.release(ctx, j, queue.Release{Error: errStopped.Error(), Interrupted: true}) // otherwise the claim expires
 	}
 }
 
@@ -228,12 +212,10 @@ type Result struct {
 	Fatal       error // the worker cannot go on
 }
 
-var errStopped = errors.New("the worker was stopped")
-
 // Unstarted returns the result of an attempt that must not start, because the worker is stopping or the claim is lost.
 func Unstarted(ctx context.Context, claim *tenure.Tenure) (_ Result, ok bool) {
 	if ctx.Err() != nil {
-		return Result{Failure: errStopped, Interrupted: true}, true
+		return Result{Failure: errors.New("the worker was stopped"), Interrupted: true}, true
 	}
 	if cause := claim.Err(); cause != nil {
 		return Result{Failure: fmt.Errorf("the claim was lost, because %w", cause), Interrupted: true}, true

@@ -5,9 +5,6 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
@@ -18,17 +15,15 @@ func WriteError(w http.ResponseWriter, err error) { write(w, errorResponse(err, 
 func errorResponse(err error, grants []string) coord.Response {
 	s := coord.StatusOf(err)
 	body := coord.ErrorBody{Error: s.Message(), Code: uint32(s.Code()), Grants: grants}
-	e, ofRoute := errors.AsType[*coord.Error](err)
-	switch {
-	case ofRoute:
+	if e, ofRoute := errors.AsType[*coord.Error](err); ofRoute {
 		body.Field, body.Exceeded = e.Field, e.Exceeded
 		return coord.JSON(e.Status, withDetails(body, e.Details))
-	case coord.NeedsLogin(err) || errors.As(err, new(coord.Unauthorized)):
-		return coord.JSON(http.StatusUnauthorized, body)
-	case coord.Is(err, rpctypes.ErrRequestTooLarge):
-		return coord.JSON(http.StatusRequestEntityTooLarge, body)
 	}
-	return coord.JSON(failover.HTTPStatus(s.Err(), runtime.HTTPStatusFromCode(s.Code())), body)
+	status := coord.HTTPStatusOf(err)
+	if status != http.StatusUnauthorized {
+		status = failover.HTTPStatus(s.Err(), status)
+	}
+	return coord.JSON(status, body)
 }
 
 // withDetails returns one JSON object with the fields of both arguments.

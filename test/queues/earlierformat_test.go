@@ -1,0 +1,26 @@
+//go:build process && unix
+
+package queues
+
+import (
+	"testing"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/cluster"
+)
+
+// Below format 11, only the history shows whether an earlier attempt has added a job whose key has expired.
+func TestEnqueue_InAnEarlierFormatRejectsALateAttemptAfterACompaction(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	u := cluster.Start(t, cluster.Options{Members: 3, LastRelease: 1}).Members[0].User()
+	const request = "POST queues/mail?id=added&id_ttl=1"
+	keyed := u.With("Idempotency-Key", "first")
+	keyed.Want(request, "", 201, `{"id":1,`)
+	u.Await("GET kv?key=/kvorum/queues/mail/ids/added", `"error"`)
+	keyed.Want(request, "", 200, `{"id":1,"duplicate":true}`)
+	u.Run("put later revision")
+	u.Run("compaction " + u.Revision())
+	keyed.Want(request, "", 503, fault.AttemptTooOld.Text[:40])
+}
