@@ -18,7 +18,7 @@ import (
 // revisions were reached, and what was removed (removals.go).
 
 // timesBucket maps a time in Unix milliseconds to the last revision before it, 8 bytes each.
-const timesBucket = "kvorumTimes"
+const timesBucket = etcdfile.TimesBucket
 
 // Mark says that a revision was the newest at some time.
 type Mark struct {

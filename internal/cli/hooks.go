@@ -72,6 +72,7 @@ type Restorer struct {
 // RestoreOptions are the flags of "snapshot restore".
 type RestoreOptions struct {
 	Snapshot       string
+	IdentityFile   string // has the private key of age, if the file is encrypted
 	DataDir        string
 	WALDir         string
 	Name           string

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
@@ -17,7 +19,11 @@ import (
 
 // ArchiveOptions are the options of FromArchive.
 type ArchiveOptions struct {
+	// From names the archive. Its location may also be one snapshot or full backup, if no state is chosen.
 	From archive.Options
+
+	// AuthorityFile has the CA of the new cluster. Default: the one in DataDir, if there is one.
+	AuthorityFile string
 
 	// At and Revision choose a state of the past. Default: the newest one.
 	At       time.Time
@@ -63,6 +69,9 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 	if err := bootstrap.CheckStopped(o.DataDir); err != nil {
 		return r, err
 	}
+	if info, err := os.Stat(o.From.Location); err == nil && info.Mode().IsRegular() {
+		return o.fromFile(ctx, info.ModTime())
+	}
 	d, err := newDownload(ctx, o)
 	if err != nil {
 		return r, err
@@ -73,34 +82,77 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 		return r, err
 	}
 
-	kept, undo, err := bootstrap.SetAside(o.DataDir)
-	if err != nil {
-		return r, err
-	}
-	id := bootstrap.NewIdentity()
-	err = bootstrap.Fill(o.DataDir, id, func(m *state.Machine, l *state.Loader) error {
-		if err := keepCA(o.DataDir, kept); err != nil {
-			return err
-		}
+	kept, err := o.replace(cmp.Or(p.partial, p.whole), all.HighestRevision(), func(m *state.Machine, l *state.Loader) error {
 		if err := p.loadBase(ctx, l); err != nil {
 			return err
 		}
-		if err := p.loadChanges(ctx, m, l, &o); err != nil {
+		return p.loadChanges(ctx, m, l, &o)
+	})
+	if err != nil {
+		return r, err
+	}
+	return Restored{Revision: p.revision, Time: p.time, Kept: kept, Warning: p.warning}, nil
+}
+
+// fromFile is FromArchive for one file. modified stands in for the time of a snapshot that does not record it.
+func (o *ArchiveOptions) fromFile(ctx context.Context, modified time.Time) (r Restored, err error) {
+	if !o.At.IsZero() || o.Revision != 0 || o.History != "" {
+		return r, fmt.Errorf("%s has only one state: to choose one, name the directory of the backups", o.From.Location)
+	}
+	one := Options{Snapshot: o.From.Location, IdentityFile: o.From.IdentityFile, DataDir: o.DataDir, Progress: o.Progress}
+	file, f, err := one.open(ctx)
+	if err != nil {
+		return r, err
+	}
+	defer file.Close()
+	taken, takenErr := f.Taken()
+	users, usersErr := readUsers(archive.Backup{}, f)
+	if err := cmp.Or(f.CheckHash(file), takenErr, usersErr); err != nil {
+		return r, fmt.Errorf("%s: %w", one.Snapshot, err)
+	}
+	r.Time = cmp.Or(taken, modified)
+	r.Warning = "a single file lacks the changes that were saved after it: for the newest state, restore the directory or bucket of the backups.\n"
+	if !users.enabled {
+		r.Warning += "authentication is disabled in this file, so every client has full access.\n"
+	}
+	r.Kept, err = o.replace(f, 0, func(_ *state.Machine, l *state.Loader) error {
+		err := backup.Load(ctx, f, l)
+		r.Revision = int64(l.Revision())
+		return err
+	})
+	return r, err
+}
+
+// replace sets the content of DataDir aside, and lets load fill it. newest is the last file that load uses, and highest
+// the last revision that is known to have existed, or 0. After an error, the directory is unchanged.
+func (o *ArchiveOptions) replace(
+	newest *etcdfile.File, highest int64, load func(*state.Machine, *state.Loader) error,
+) (kept string, err error) {
+	kept, undo, err := bootstrap.SetAside(o.DataDir)
+	if err != nil {
+		return "", err
+	}
+	id := bootstrap.NewIdentity()
+	err = bootstrap.Fill(o.DataDir, id, func(m *state.Machine, l *state.Loader) error {
+		if err := o.storeCA(kept); err != nil {
 			return err
 		}
-		if err := dataloss.Continue(l, state.Revision(all.HighestRevision()), o.BumpRevision); err != nil {
+		if err := load(m, l); err != nil {
 			return err
 		}
-		format, err := cmp.Or(p.partial, p.whole).StateFormat()
+		if err := dataloss.Continue(l, state.Revision(highest), o.BumpRevision); err != nil {
+			return err
+		}
+		format, err := newest.StateFormat()
 		if err != nil {
 			return err
 		}
 		return finish(l, onlyMember(id), o.HoldFormat, format)
 	})
 	if err != nil {
-		return r, errors.Join(err, undo())
+		return "", errors.Join(err, undo())
 	}
-	return Restored{Revision: p.revision, Time: p.time, Kept: kept, Warning: p.warning}, nil
+	return kept, nil
 }
 
 // choose returns the newest backup that is not later than o.At and o.Revision.

@@ -1,27 +1,24 @@
 package restore
 
 import (
-	"os"
+	"context"
 
 	"github.com/kvorum/kvorum/archive"
-	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
 // AuthEnabled reports whether authentication is enabled in a snapshot file.
 func AuthEnabled(snapshot string) (bool, error) {
-	file, err := os.Open(snapshot)
+	return Options{Snapshot: snapshot}.AuthEnabled(context.Background())
+}
+
+// AuthEnabled reports whether authentication is enabled in o.Snapshot.
+func (o Options) AuthEnabled(ctx context.Context) (bool, error) {
+	o.SkipHashCheck, o.Progress = true, func(string, int64, int64) {}
+	file, f, err := o.open(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return false, err
-	}
-	f, err := etcdfile.Open(file, info.Size())
-	if err != nil {
-		return false, err
-	}
 	u, err := readUsers(archive.Backup{}, f)
 	return u.enabled, err
 }

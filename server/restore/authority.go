@@ -25,3 +25,15 @@ func keepCA(restored string, former ...string) error {
 	}
 	return nil
 }
+
+// storeCA is keepCA, unless AuthorityFile names the CA.
+func (o *ArchiveOptions) storeCA(former string) error {
+	if o.AuthorityFile == "" {
+		return keepCA(o.DataDir, former)
+	}
+	a, err := certificate.ReadAuthority(o.AuthorityFile)
+	if err == nil {
+		_, err = certificate.StoreAuthority(certificate.Dir(o.DataDir), a.Text())
+	}
+	return err
+}

@@ -28,6 +28,7 @@ type Remains struct {
 	Name        string
 	PeerURLs    []string
 	ReadReplica bool
+	Others      []state.Member // the other members of its cluster
 
 	Index, Term uint64 // position of the last entry in the log
 	Commit      uint64 // the last entry that the member knew to be committed
@@ -116,6 +117,7 @@ func (r *Remains) read(use func(*state.Machine) error) (err error) {
 		own, _ := view.Member(state.MemberID(r.ID))
 		r.Name, r.PeerURLs, r.Revision = own.Name, own.PeerURLs, int64(view.Revision)
 		r.ReadReplica = own.Replica
+		r.Others = slices.DeleteFunc(slices.Clone(view.Members()), func(m state.Member) bool { return m.ID == own.ID })
 		r.Index, r.Term, r.Commit = s.Log.Index, s.Log.Term, s.Log.Commit
 		r.History, r.Doubt, r.runs = s.Copy().Lineage, datadir.WhyIncomplete(r.Dir), map[uint64]lineage.Run{}
 		for _, run := range view.Runs() {

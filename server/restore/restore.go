@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/snapshotfile"
 	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -25,6 +26,7 @@ import (
 // Token, BumpRevision and HoldFormat form a cluster.
 type Options struct {
 	Snapshot       string // name of the file
+	IdentityFile   string // has the private key of age, if the file is encrypted
 	DataDir        string // must be empty or not exist
 	WALDir         string // "": in DataDir. Otherwise it must be empty: the first start fills it
 	Name           string // this member's name in InitialCluster
@@ -60,25 +62,11 @@ func Run(ctx context.Context, o Options) error {
 			return fmt.Errorf("wal-dir %q not empty or could not be read: choose another one", o.WALDir)
 		}
 	}
-	file, err := os.Open(o.Snapshot)
+	file, f, err := o.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	f, err := etcdfile.Open(&etcdfile.Observed{From: file, Report: func(read int64) error {
-		o.Progress("Restoring", min(read, info.Size()), info.Size())
-		return ctx.Err()
-	}}, info.Size())
-	if err == nil && !o.SkipHashCheck && !f.Hashed() {
-		err = etcdfile.ErrNoHash
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", o.Snapshot, err)
-	}
 
 	if o.Token == "" {
 		hash, err := f.Hash(file)
@@ -99,6 +87,26 @@ func Run(ctx context.Context, o Options) error {
 		}
 		return nil
 	})
+}
+
+// open opens the snapshot. The caller must close the file.
+func (o *Options) open(ctx context.Context) (snapshotfile.File, *etcdfile.File, error) {
+	file, err := snapshotfile.Open(ctx, o.Snapshot, snapshotfile.Options{IdentityFile: o.IdentityFile, TempDir: o.DataDir})
+	if err != nil {
+		return file, nil, err
+	}
+	f, err := etcdfile.Open(&etcdfile.Observed{From: file, Report: func(read int64) error {
+		o.Progress("Restoring", min(read, file.Size), file.Size)
+		return ctx.Err()
+	}}, file.Size)
+	if err == nil && !o.SkipHashCheck && !f.Hashed() {
+		err = etcdfile.ErrNoHash
+	}
+	if err != nil {
+		file.Close()
+		return file, nil, fmt.Errorf("%s: %w", o.Snapshot, err)
+	}
+	return file, f, nil
 }
 
 // fill loads the snapshot and checks its hash concurrently. It returns both errors, because the load error locates the

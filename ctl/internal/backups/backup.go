@@ -2,9 +2,8 @@
 package backups
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -240,12 +239,9 @@ func describe(content *etcdfile.File, b *archive.Backup) (etcdfile.Status, error
 		return status, err
 	}
 	b.Revision = max(1, status.Revision, compacted) // an empty store has revision 1
-	return status, content.Pairs(etcdfile.FormatBucket, func(key, value []byte) error {
-		if bytes.Equal(key, etcdfile.TakenKey) && len(value) == 8 {
-			b.Time = time.UnixMilli(int64(binary.BigEndian.Uint64(value)))
-		}
-		return nil
-	})
+	taken, err := content.Taken()
+	b.Time = cmp.Or(taken, b.Time)
+	return status, err
 }
 
 func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) error {

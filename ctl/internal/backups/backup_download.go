@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"time"
 
@@ -28,6 +27,10 @@ can restore it. It does not contain the changes since the backup.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return exit.BadArgsf("the output file is missing")
+			}
+			to, err := newTarget(a, cmd, args[0])
+			if err != nil {
+				return err
 			}
 			location, err := locate(a, cmd, args[1:])
 			if err != nil {
@@ -54,11 +57,11 @@ can restore it. It does not contain the changes since the backup.`,
 			if !ok {
 				return &exit.Failure{Code: exit.NotFound, Err: errors.New("there is no backup")}
 			}
-			if err := download(cmd, from, b, args[0]); err != nil {
+			if err := download(cmd, from, b, to); err != nil {
 				return err
 			}
 			cli.SetResult(cmd, cli.Object{"file": args[0], "revision": b.Revision})
-			fmt.Fprintf(cmd.OutOrStdout(), "Revision %d is in %s\n", b.Revision, args[0])
+			fmt.Fprintf(to.messages(), "Revision %d is in %s\n", b.Revision, args[0])
 			return nil
 		},
 	})
@@ -68,8 +71,8 @@ can restore it. It does not contain the changes since the backup.`,
 	return cmd
 }
 
-func download(cmd *cobra.Command, from *archive.Archive, b archive.Backup, name string) error {
-	return writeWhole(cmd, name, func(file *os.File) error {
+func download(cmd *cobra.Command, from *archive.Archive, b archive.Backup, to target) error {
+	return to.write(func(file io.Writer) error {
 		hash := etcdfile.NewStreamHash()
 		if err := from.Read(cmd.Context(), b, io.MultiWriter(file, hash)); err != nil {
 			return err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"sync"
 
 	"github.com/dustin/go-humanize"
@@ -16,7 +15,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
@@ -25,10 +23,12 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/snapshotfile"
 )
 
 // SnapshotCommand returns the command snapshot. It has restore only with Hooks.Restore.
 func SnapshotCommand(a *cli.App) *cobra.Command {
+	var identity string
 	status := &cobra.Command{
 		Use:     "status FILE",
 		Short:   "Show the revision, the number of keys and the size of a snapshot",
@@ -37,7 +37,7 @@ func SnapshotCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return exit.BadArgsf("snapshot status requires exactly one argument")
 			}
-			return withFile(cmd, args[0], func(f *etcdfile.File) error {
+			return withFile(cmd, args[0], identity, func(f *etcdfile.File) error {
 				s, err := f.Status()
 				if err != nil {
 					return err
@@ -46,11 +46,15 @@ func SnapshotCommand(a *cli.App) *cobra.Command {
 			})
 		},
 	}
+	identityFlag(a, status, &identity)
 	save := cli.Narrated(&cobra.Command{
 		Use:   "save FILE",
 		Short: "Save the data of the cluster to a file",
 		Long: `Save all keys with their history, leases, users and roles to a file, which etcd can
-restore too. The file appears only once it is complete, verified and on disk.`,
+restore too. The file appears only once it is complete, verified and on disk.
+
+A pipe or device receives the data as they arrive, and so does standard output if kvorum
+is given - as FILE. Only the exit code then shows that the snapshot is complete.`,
 		Example: "{{program}} snapshot save backup.db",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
@@ -64,13 +68,14 @@ restore too. The file appears only once it is complete, verified and on disk.`,
 		Short:   "Save and restore the data of a cluster: save, status, restore",
 		Example: "{{program}} snapshot save backup.db",
 	}, save, status)
-	a.Hooks.Restore.WhenSet(func(r cli.Restorer) { a.AddBelow(cmd, restoreCommand(r)) })
+	a.Hooks.Restore.WhenSet(func(r cli.Restorer) { a.AddBelow(cmd, restoreCommand(a, r)) })
 	return cmd
 }
 
 // HashFileCommand returns the command hashkv.
 func HashFileCommand(a *cli.App) *cobra.Command {
 	var revision int64
+	var identity string
 	cmd := &cobra.Command{
 		Use:     "hashkv FILE",
 		Short:   "Print the hash of the keys in a snapshot, for comparison with a server's",
@@ -79,7 +84,7 @@ func HashFileCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return &exit.Failure{Code: exit.Usage, Err: errors.New("hashkv requires exactly one argument")}
 			}
-			return withFile(cmd, args[0], func(f *etcdfile.File) error {
+			return withFile(cmd, args[0], identity, func(f *etcdfile.File) error {
 				h, err := f.HashKV(revision)
 				if err != nil {
 					return err
@@ -89,21 +94,27 @@ func HashFileCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().Int64Var(&revision, "rev", 0, "last revision to hash; 0 is the newest")
+	identityFlag(a, cmd, &identity)
 	return cmd
 }
 
+// identityFlag adds --identity, except under the names of etcd's tools.
+func identityFlag(a *cli.App, cmd *cobra.Command, file *string) {
+	if !isEtcdTool(a) {
+		cmd.Flags().StringVar(file, "identity", "", "file with the age private key for an encrypted backup")
+	}
+}
+
+func isEtcdTool(a *cli.App) bool { return a.Called == cli.Etcdctl || a.Called == cli.Etcdutl }
+
 // withFile passes a database file to do. If its checksum is wrong, that is only a warning, because etcdutl accepts it.
-func withFile(cmd *cobra.Command, name string, do func(*etcdfile.File) error) error {
-	file, err := os.Open(name)
+func withFile(cmd *cobra.Command, name, identity string, do func(*etcdfile.File) error) error {
+	file, err := snapshotfile.Open(cmd.Context(), name, snapshotfile.Options{IdentityFile: identity})
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	f, err := etcdfile.Open(file, info.Size())
+	f, err := etcdfile.Open(file, file.Size)
 	if err == nil {
 		err = do(f)
 	}
@@ -118,29 +129,16 @@ func withFile(cmd *cobra.Command, name string, do func(*etcdfile.File) error) er
 	return err
 }
 
-// writeWhole writes a file that gets its name only once it is complete and on disk. It holds all secrets of the
-// cluster, so it is always private, and inherits nothing from a file that another user may have put there.
-func writeWhole(cmd *cobra.Command, name string, write func(*os.File) error) error {
-	created, warning := false, ""
-	err := durable.WriteFile(name, ".part", func(file *os.File) error {
-		created, warning = true, durable.Losses(name, file)
-		return write(file)
-	})
-	if !created {
-		return &exit.Failure{Code: exit.IO, Err: err}
-	}
-	if err == nil && warning != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
-	}
-	return err
-}
-
 func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 	cfg, err := a.Config(cmd)
 	if err != nil {
 		return err
 	}
-	if len(cfg.Endpoints) > 1 && a.Called != cli.Etcdctl && a.Called != cli.Etcdutl {
+	to, err := newTarget(a, cmd, name)
+	if err != nil {
+		return err
+	}
+	if len(cfg.Endpoints) > 1 && !isEtcdTool(a) {
 		if endpoint := upToDate(cmd.Context(), a, cfg); endpoint != "" {
 			cfg = a.Only(cfg, endpoint)
 		} else {
@@ -163,7 +161,7 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 		if err != nil {
 			return err
 		}
-		return writeWhole(cmd, name, func(file *os.File) error {
+		return to.write(func(file io.Writer) error {
 			version, err = receiveSnapshot(a, cmd, stream, file)
 			return err
 		})
@@ -172,9 +170,9 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 		return err
 	}
 	cli.SetResult(cmd, cli.Object{"file": name, "endpoint": cfg.Endpoints[0], "version": version})
-	fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s\n", name)
+	fmt.Fprintf(to.messages(), "Snapshot saved at %s\n", name)
 	if version != "" {
-		fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
+		fmt.Fprintf(to.messages(), "Server version %s\n", version)
 	}
 	return nil
 }

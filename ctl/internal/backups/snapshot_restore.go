@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
-func restoreCommand(r cli.Restorer) *cobra.Command {
+func restoreCommand(a *cli.App, r cli.Restorer) *cobra.Command {
 	var o cli.RestoreOptions
 	var compacted bool
 	var unused uint64
@@ -19,7 +19,8 @@ func restoreCommand(r cli.Restorer) *cobra.Command {
 		Use:   "restore FILE --data-dir DIR",
 		Short: "Create the data directory of a new cluster from a snapshot",
 		Long: `Create the data directory of a member of a new cluster from a snapshot of kvorum or
-etcd. Then start the server with the same --data-dir and --name.
+etcd, or from one full backup (*.db.zst). Then start the server with the same
+--data-dir and --name.
 
 For several members, restore the same file on each of them, with the same
 --initial-cluster and token, and with the name and peer URLs of the member. To restore
@@ -69,6 +70,7 @@ snapshot.`,
 			return nil
 		},
 	})
+	identityFlag(a, cmd, &o.IdentityFile)
 	fs := cmd.Flags()
 	fs.StringVar(&o.DataDir, "data-dir", "",
 		"directory to create, which must be empty or not exist "+cmp.Or(r.DefaultDataDir, "(default NAME.etcd)"))

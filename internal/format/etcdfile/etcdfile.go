@@ -28,6 +28,9 @@ const (
 
 	// FormatBucket is one of kvorum, which etcd ignores. It says how to read the others.
 	FormatBucket = "kvorumFormat"
+
+	// TimesBucket exists only in a file of changes, which continues a snapshot.
+	TimesBucket = "kvorumTimes"
 )
 
 // TakenKey is a key in FormatBucket. The value is when the data were read, in Unix milliseconds, 8 bytes.

@@ -29,6 +29,9 @@ type root struct {
 // ErrDamaged is wrapped by all errors that are due to the content of a file.
 var ErrDamaged = errors.New("the file is damaged")
 
+// ErrNoDatabase is the ErrDamaged of a file without any meta page.
+var ErrNoDatabase = damaged("it is not an etcd database")
+
 func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
@@ -111,7 +114,7 @@ func (f *File) readMeta() error {
 	case failed != nil:
 		return fmt.Errorf("read the first pages: %w", failed)
 	case !found:
-		return damaged("it is not an etcd database")
+		return ErrNoDatabase
 	case m.pageBytes < pageBytesMin || m.pageBytes > pageBytesMax || m.pageBytes&(m.pageBytes-1) != 0:
 		return damaged("pages of %d bytes", m.pageBytes)
 	case m.pages > uint64(f.size)/uint64(m.pageBytes):

@@ -115,6 +115,23 @@ func keepsAuthority(dataDir string) bool {
 	return err == nil
 }
 
+// mayLoseAuthority reports whether a cluster that is restored to dataDir may get a new CA in place of its own.
+func mayLoseAuthority(server *config.Server, dataDir string) bool {
+	if keepsAuthority(dataDir) || server.AuthorityFile != "" {
+		return false
+	}
+	if id, err := bootstrap.ReadIdentity(dataDir); err == nil && id.Started {
+		return id.Certified
+	}
+	return server.PeerTLS.Cluster
+}
+
+func warnBeforeNewAuthority(w io.Writer, dataDir string) {
+	fmt.Fprintf(w, "Warning: %s has no CA, and backups contain none. If the cluster issued its own certificates, the "+
+		"restored one creates a new CA, which running clients reject. To keep the old one, repeat this command with "+
+		"--authority-file and a copy of tls/authority.pem from any member.\n", dataDir)
+}
+
 func warnOfNewAuthority(w io.Writer, dataDir string) {
 	fmt.Fprintf(w, "If the cluster issued its own certificates and has no --authority-file, it gets a new CA: "+
 		"clients need\n%s and new certificates (kvorum cert client).\n",

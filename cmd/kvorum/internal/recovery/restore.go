@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,9 +21,11 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/backupurl"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/internal/rules/procedure"
@@ -53,7 +56,7 @@ func restoreSnapshot(ctx context.Context, o cli.RestoreOptions, etcdLayout bool)
 	tuning.PrepareLoad()
 	run := func() error {
 		return restore.Run(ctx, restore.Options{
-			Snapshot: o.Snapshot, DataDir: o.DataDir, WALDir: o.WALDir, EtcdLayout: etcdLayout,
+			Snapshot: o.Snapshot, IdentityFile: o.IdentityFile, DataDir: o.DataDir, WALDir: o.WALDir, EtcdLayout: etcdLayout,
 			Name: o.Name, InitialCluster: cluster, Token: o.Token, PeerURLs: peerURLs,
 			SkipHashCheck: o.SkipHashCheck, BumpRevision: o.BumpRevision, Progress: o.Progress,
 			HoldFormat: holdsFormat(),
@@ -104,7 +107,7 @@ func prepareForServer(cmd *cobra.Command, o *cli.RestoreOptions) (finish func(),
 		start += " --name " + shell.Quote(name)
 	}
 	return func() {
-		warnWithoutAuth(w, o.Snapshot)
+		warnWithoutAuth(cmd.Context(), w, restore.Options{Snapshot: o.Snapshot, IdentityFile: o.IdentityFile, DataDir: o.DataDir})
 		if link != "" {
 			linkDataDir(w, link, o.DataDir)
 		}
@@ -125,9 +128,9 @@ func isAbsent(path string) bool {
 
 // warnWithoutAuth warns if authentication is disabled in a snapshot. The cluster may have enabled it since, and the
 // restore would then silently give every client full access.
-func warnWithoutAuth(w io.Writer, snapshot string) {
-	if enabled, err := restore.AuthEnabled(snapshot); err != nil {
-		fmt.Fprintf(w, "Warning: cannot determine whether authentication is enabled in %s: %v\n", snapshot, err)
+func warnWithoutAuth(ctx context.Context, w io.Writer, o restore.Options) {
+	if enabled, err := o.AuthEnabled(ctx); err != nil {
+		fmt.Fprintf(w, "Warning: cannot determine whether authentication is enabled in %s: %v\n", o.Snapshot, err)
 	} else if !enabled {
 		fmt.Fprintln(w, "Warning: authentication is disabled in this snapshot, so every client has full access.\n"+
 			"If the cluster needs it, enable it before clients can reach the server: see \"kvorum auth --help\".")
@@ -161,8 +164,9 @@ func RestoreCommand(*cli.App) *cobra.Command {
 		Long: `Restore the data of a cluster from its automatic backups (--backup-to), to the latest state
 or to a point in time. Stop the server first. The old contents of its data directory are kept.
 
-The result is a single-member cluster. Add the others with "kvorum rejoin". If the data
-directory still contains the CA of the cluster, that is kept, so clients keep working.
+Run it on one member only. The result is a single-member cluster; add the others with
+"kvorum rejoin". Backups do not contain the CA of the cluster. If the data directory has lost
+it, pass a copy as --authority-file, so that clients keep working.
 
 The revision is bumped far above the last saved one, and earlier history is compacted. This
 makes clients that have seen later revisions, such as Kubernetes caches, read everything
@@ -172,7 +176,8 @@ With --prefix, the cluster keeps running. The command restores a temporary copy 
 --data-dir, with its history, and prints the steps that copy the prefix to the cluster.
 
 LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
-It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
+It is not needed if KVORUM_BACKUP_TO is set, which servers read too. It may also be one
+full backup (*.db.zst) or a snapshot, which lacks the later changes.`,
 		Example: `
 kvorum restore /mnt/backups
 kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
@@ -201,9 +206,10 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			if location == "" {
 				return errors.New("the backup location is missing: pass it as an argument, or set KVORUM_BACKUP_TO")
 			}
-			if info, err := os.Stat(location); err == nil && info.Mode().IsRegular() {
-				return fmt.Errorf("%s is a file, not a backup destination; to restore a snapshot, run: kvorum snapshot restore %s",
-					location, shell.Quote(location))
+			if o.AuthorityFile != "" {
+				if _, err := certificate.ReadAuthority(o.AuthorityFile); err != nil {
+					return fmt.Errorf("--authority-file: %w", err)
+				}
 			}
 			if at != "" {
 				point, err := when.ParsePoint(at, time.Now())
@@ -214,6 +220,9 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 					return errors.New("--at and --revision both name a revision: remove one of them")
 				}
 				o.At, o.Revision = point.Time, cmp.Or(point.Revision, o.Revision)
+			}
+			if prefix == "" && o.AuthorityFile == "" && mayLoseAuthority(settings, o.DataDir) {
+				warnBeforeNewAuthority(cmd.ErrOrStderr(), o.DataDir)
 			}
 			progress := tty.NewProgress(cmd)
 			o.Progress = progress.Set
@@ -251,6 +260,7 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 	fs.StringVar(&o.DataDir, "data-dir", "", "data directory of the server (default: as for kvorum server)")
 	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
 	fs.StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
+	fs.StringVar(&o.AuthorityFile, "authority-file", "", "copy of the cluster's tls/authority.pem, if the data directory has lost it")
 	fs.Uint64Var(&o.BumpRevision, "bump-revision", dataloss.DefaultBump, "increase the revision by this number; 0 keeps revisions and history unchanged")
 	fs.StringVar(&prefix, "prefix", "", "restore a temporary copy, and print how to copy this prefix to the running cluster")
 	cmd.MarkFlagsMutuallyExclusive("prefix", "bump-revision")
@@ -282,5 +292,22 @@ func printNextSteps(out io.Writer, dataDir, previous string, chosen, inPod bool)
 			"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))
 	}
 	fmt.Fprintln(out)
-	printAfterRestore(out, dataDir, nil)
+	var former restore.Remains
+	if previous != "" {
+		former = restore.Examine([]string{previous})[0] // its members are unknown if it cannot be read
+	}
+	if len(former.Others) == 0 {
+		printAfterRestore(out, dataDir, nil)
+		return
+	}
+	var names []string
+	for _, m := range former.Others {
+		names = append(names, printer.Escape(cmp.Or(m.Name, printer.HexID(uint64(m.ID)))))
+	}
+	slices.Sort(names)
+	fmt.Fprintf(out, "Do not restore on the other members (%s): each would become a separate cluster.\n", strings.Join(names, ", "))
+	if id, _ := bootstrap.ReadIdentity(previous); id.Certified {
+		former.PeerURLs = nil // if the CA is lost, the others need a token for the new one
+	}
+	printAfterRestore(out, dataDir, former.PeerURLs)
 }

@@ -1,0 +1,204 @@
+// Package snapshotfile opens a file that an operator has named as a snapshot. That may be the result of "snapshot save",
+// or one file of the automatic backups, which is compressed and possibly encrypted. Other formats are named in the error.
+package snapshotfile
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
+)
+
+// Options of Open. The zero value is valid.
+type Options struct {
+	IdentityFile string // has the private key of age for an encrypted file
+	TempDir      string // it or its nearest existing parent receives the decompressed copy; default: the system's
+}
+
+// File is an uncompressed snapshot. The caller must close it.
+type File struct {
+	*os.File
+	Size int64
+}
+
+const (
+	zstdMagic = "\x28\xb5\x2f\xfd"
+	ageMagic  = "age-encryption.org/"
+	headBytes = 512 // suffices to recognize all formats
+)
+
+// Open returns the snapshot in a file. It checks the format, but not the content.
+func Open(ctx context.Context, name string, o Options) (File, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return File{}, err
+	}
+	f, err := o.read(ctx, file)
+	if f.File != file {
+		file.Close()
+	}
+	if err != nil {
+		return File{}, fmt.Errorf("%s: %w", name, err)
+	}
+	return f, nil
+}
+
+// read returns the file itself, or a decoded copy.
+func (o Options) read(ctx context.Context, file *os.File) (File, error) {
+	name, from := file.Name(), bufio.NewReader(file)
+	head, err := from.Peek(headBytes)
+	switch {
+	case err != nil && err != io.EOF:
+		return File{}, err
+	case strings.HasSuffix(name, ".pieces"):
+		return File{}, errors.New("it lists the pieces of an incremental backup: " + useDestination(name))
+	case strings.HasSuffix(strings.TrimSuffix(name, ".age"), ".changes.zst"):
+		return File{}, changesError(name)
+	case bytes.HasPrefix(head, []byte(zstdMagic)), bytes.HasPrefix(head, []byte(ageMagic)):
+		f, err := o.decode(ctx, from)
+		if err != nil {
+			return File{}, err
+		}
+		if err := checkDecoded(f, name); err != nil {
+			return File{}, errors.Join(err, f.Close())
+		}
+		return f, nil
+	}
+	info, err := file.Stat()
+	if err != nil {
+		return File{}, err
+	}
+	f := File{file, info.Size()}
+	if err := checkFormat(f); err != nil {
+		return File{}, err
+	}
+	return f, nil
+}
+
+func useDestination(name string) string {
+	return fmt.Sprintf(`give its directory, %s, to "kvorum restore" or "kvorum backup download"`, shell.Quote(filepath.Dir(name)))
+}
+
+func changesError(name string) error {
+	return errors.New("it has only the changes since a backup: " + useDestination(name))
+}
+
+// checkDecoded returns an error unless a decompressed file is a whole snapshot.
+func checkDecoded(f File, name string) error {
+	if err := checkFormat(f); err != nil {
+		return fmt.Errorf("after decompression, %w", err)
+	}
+	if content, err := etcdfile.Open(f, f.Size); err == nil && slices.Contains(content.Buckets(), etcdfile.TimesBucket) {
+		return changesError(name)
+	}
+	return nil
+}
+
+// formats are the foreign formats in which a snapshot may arrive.
+var formats = []struct {
+	offset      int
+	magic       string
+	name, steps string
+}{
+	{0, "\x1f\x8b", "compressed with gzip", "run gunzip"},
+	{0, "BZh", "compressed with bzip2", "run bunzip2"},
+	{0, "\xfd7zXZ\x00", "compressed with xz", "run unxz"},
+	{0, "\x04\x22\x4d\x18", "compressed with LZ4", "run unlz4"},
+	{0, "PK\x03\x04", "a ZIP archive", "run unzip"},
+	{257, "ustar", "a tar archive", "run tar -xf"},
+	{0, "Salted__", "encrypted with OpenSSL", "decrypt it"},
+	{0, "-----BEGIN AGE", "encrypted with age, as text", "run age -d"},
+	{0, "-----BEGIN PGP", "encrypted with OpenPGP", "run gpg -d"},
+}
+
+// checkFormat returns an error if a file has another format than a database. It accepts one whose first page is damaged,
+// because the second can replace that.
+func checkFormat(f File) error {
+	head := make([]byte, headBytes)
+	n, _ := f.ReadAt(head, 0) // the reader of the content reports errors
+	head = head[:n]
+	for _, f := range formats {
+		if len(head) > f.offset && bytes.HasPrefix(head[f.offset:], []byte(f.magic)) {
+			return fmt.Errorf("it is %s: %s first", f.name, f.steps)
+		}
+	}
+	_, err := etcdfile.Open(f, f.Size)
+	if !errors.Is(err, etcdfile.ErrNoDatabase) || len(bytes.Trim(head, "\x00\xff")) == 0 { // empty or erased: damaged
+		return nil
+	}
+	isControl := func(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\r\n", r) }
+	if !bytes.ContainsFunc(head, isControl) {
+		return errors.New(`it is text, not an etcd database: to load an export, use "kvorum apply"`)
+	}
+	return errors.New("it is not an etcd database, and its format is unknown")
+}
+
+// decode decrypts and decompresses a file into an unlinked one, of which a crash leaves nothing.
+func (o Options) decode(ctx context.Context, from *bufio.Reader) (_ File, err error) {
+	if head, _ := from.Peek(len(ageMagic)); string(head) == ageMagic {
+		if from, err = o.decrypt(from); err != nil {
+			return File{}, err
+		}
+	}
+	var plain io.Reader = from
+	if head, _ := from.Peek(len(zstdMagic)); string(head) == zstdMagic {
+		d, err := zstd.NewReader(from, zstd.WithDecoderConcurrency(1))
+		if err != nil {
+			return File{}, err
+		}
+		defer d.Close()
+		plain = d
+	}
+	f := File{}
+	if f.File, err = os.CreateTemp(existing(o.TempDir), ".kvorum-snapshot-*"); err != nil {
+		return File{}, fmt.Errorf("create a temporary file for its content: %w", err)
+	}
+	defer context.AfterFunc(ctx, func() { f.File.Close() })() // ends the copy
+	if err = os.Remove(f.Name()); err == nil {
+		f.Size, err = io.Copy(f.File, plain)
+	}
+	if err != nil {
+		f.Close()
+		return File{}, fmt.Errorf("decompress it: %w", errors.Join(ctx.Err(), err))
+	}
+	return f, nil
+}
+
+func (o Options) decrypt(from io.Reader) (*bufio.Reader, error) {
+	if o.IdentityFile == "" {
+		return nil, errors.New("it is encrypted with age: name the file with its private key in --identity of kvorum")
+	}
+	text, err := os.ReadFile(o.IdentityFile)
+	if err != nil {
+		return nil, err
+	}
+	identities, err := age.ParseIdentities(bytes.NewReader(text))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", o.IdentityFile, err)
+	}
+	plain, err := age.Decrypt(from, identities...)
+	return bufio.NewReader(plain), err
+}
+
+// existing returns the deepest directory of a path that exists, or "" for "".
+func existing(path string) string {
+	for path != "" && filepath.Dir(path) != path {
+		if _, err := os.Stat(path); err == nil {
+			break
+		}
+		path = filepath.Dir(path)
+	}
+	return path
+}
