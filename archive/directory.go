@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 // directory is a store in a directory, which is created when it is needed.
@@ -202,6 +203,9 @@ func existing(path string) string {
 
 // explain adds to a permission error what an operator can do about it.
 func (d *directory) explain(err error) error {
+	if explained := host.ExplainSandbox(err); explained != err {
+		return explained
+	}
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
@@ -308,6 +312,31 @@ func (a *Archive) SharesDisk(ctx context.Context, other string) (shares bool) {
 		return nil
 	})
 	return err == nil && <-same
+}
+
+// CheckAccess returns an error if a backup could not be saved, as far as that shows without writing. In a bucket, that
+// covers the credentials and the permission to list.
+func (a *Archive) CheckAccess(ctx context.Context) error {
+	d, ok := a.store.(*directory)
+	if !ok {
+		_, err := a.ListSince(ctx, time.Now())
+		return err
+	}
+	return d.do(ctx, func() error {
+		place := existing(d.path)
+		if place != d.path || isEmpty(place) {
+			if err := checkMounted(d.path); err != nil {
+				return err
+			}
+		}
+		if info, err := os.Stat(place); err == nil && !info.IsDir() {
+			return fmt.Errorf("%s is not a directory", place)
+		}
+		if err := mayWrite(place); err != nil {
+			return d.explain(&fs.PathError{Op: "write to", Path: place, Err: err})
+		}
+		return nil
+	})
 }
 
 type readerFunc func([]byte) (int, error)

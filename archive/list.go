@@ -285,6 +285,30 @@ func (c Content) Continuous() bool {
 type Retention struct {
 	Count int           // 0: any number
 	Age   time.Duration // 0: any age
+
+	// Interval is the time between scheduled backups. Count of those cover a certain span of time. If additional backups
+	// have displaced them, one older backup per interval is kept to cover that span. 0: only Count matters.
+	Interval time.Duration
+}
+
+// keeps reports whether each of the backups, which are ordered by age, is within the retention.
+//
+// Among the displaced backups, it keeps the first of each interval on the clock. That choice does not depend on later
+// backups, so repeated deletions do not widen the gaps. At most about twice Count backups remain.
+func (keep Retention) keeps(backups []Backup, now time.Time) []bool {
+	kept := make([]bool, len(backups))
+	covered := false // a kept backup is as old as the oldest of Count scheduled ones would be
+	for i, b := range slices.Backward(backups) {
+		newer, at := len(backups)-1-i, b.place()
+		tooOld := keep.Age > 0 && now.Sub(at) > keep.Age && !at.Equal(unknownPlace)
+		beginsInterval := i == 0 || !backups[i-1].place().Truncate(keep.Interval).Equal(at.Truncate(keep.Interval))
+		counts := keep.Count == 0 || newer < keep.Count
+		if kept[i] = newer == 0 || (!tooOld && (counts || (beginsInterval && !covered))); kept[i] {
+			span := backups[len(backups)-1].place().Sub(at)
+			covered = keep.Interval == 0 || int64(span/keep.Interval) >= int64(keep.Count-1)
+		}
+	}
+	return kept
 }
 
 // unfinishedAge is the age at which a backup without a checksum is no longer being uploaded.
@@ -293,16 +317,14 @@ const unfinishedAge = 24 * time.Hour
 // expired returns the files that may be deleted, and the oldest backup that is kept. Those files are the backups
 // outside the retention, and the changes that precede oldest.
 func (c Content) expired(keep Retention, now time.Time) (old []Backup, oldest Backup) {
+	kept := keep.keeps(c.Backups, now)
 	for i, b := range c.Backups {
-		newer := len(c.Backups) - 1 - i
-		tooOld := keep.Age > 0 && now.Sub(b.place()) > keep.Age && !b.place().Equal(unknownPlace)
-		tooMany := keep.Count > 0 && newer >= keep.Count
-		if newer > 0 && ((tooMany) || tooOld) {
+		if !kept[i] {
 			old = append(old, b)
 		}
 	}
-	if len(old) < len(c.Backups) {
-		oldest = c.Backups[len(old)]
+	if first := slices.Index(kept, true); first >= 0 {
+		oldest = c.Backups[first]
 		for _, x := range c.Changes {
 			if byAge(x, oldest) < 0 {
 				old = append(old, x)

@@ -45,3 +45,12 @@ func device(path string) (id uint64, known bool) {
 	}
 	return uint64(file.Dev), true
 }
+
+// mayWrite returns an error if this process cannot create files in a directory. Root may act as its owner.
+func mayWrite(dir string) error {
+	const writeAndSearch = 3
+	if err := syscall.Access(dir, writeAndSearch); err != syscall.EACCES || os.Geteuid() != 0 {
+		return err
+	}
+	return nil
+}

@@ -5,11 +5,13 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
+	"os"
 	"regexp"
 	"strings"
 	"sync"
@@ -19,6 +21,7 @@ import (
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
@@ -208,7 +211,21 @@ func send[In, Out any](o operation, s *s3Session, method s3Method[In, Out], in *
 	case settingsErr != nil:
 		return nil, fmt.Errorf("%w; the changed AWS configuration is not in use: %v", fromSDK(err), settingsErr)
 	}
-	return nil, fromSDK(err)
+	return nil, s.suggestAddressing(fromSDK(err))
+}
+
+// suggestAddressing adds a possible cause to a 403. The SDK does not read the addressing_style of an AWS profile.
+func (s *s3Session) suggestAddressing(err error) error {
+	e, ok := errors.AsType[*s3Error](err)
+	if !ok || e.status != http.StatusForbidden || s.location.Query().Has("addressing") {
+		return err
+	}
+	profiles := regularContent(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), awsconfig.DefaultSharedConfigFilename()))
+	if !regexp.MustCompile(`addressing_style\s*=\s*virtual`).MatchString(profiles) {
+		return err
+	}
+	return fmt.Errorf("%w; addressing_style in the AWS configuration has no effect: if the provider requires the "+
+		"bucket in the host name, add addressing=virtual to the parameters of the destination", err)
 }
 
 // call is send for an operation that ends with the response.

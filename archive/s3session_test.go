@@ -231,6 +231,20 @@ func TestBucket_FollowsTheRegionThatAnErrorNames(t *testing.T) {
 	}
 }
 
+func TestBucket_SaysThatTheAddressingStyleOfAProfileHasNoEffect(t *testing.T) {
+	server := s3server.New(t)
+	server.Filter(func(w http.ResponseWriter, _ *http.Request) bool {
+		return refuse(w, http.StatusForbidden, "AccessDenied", "")
+	})
+	profiles := filepath.Join(t.TempDir(), "config")
+	must(t, os.WriteFile(profiles, []byte("[default]\ns3 =\n  addressing_style = virtual\n"), 0o600))
+	t.Setenv("AWS_CONFIG_FILE", profiles)
+	err := open(t, Options{Location: server.Location}).CheckAccess(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "addressing=virtual") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestBucket_ReportsTheResponseOfTheServer(t *testing.T) {
 	server := s3server.New(t)
 	for _, c := range []struct {

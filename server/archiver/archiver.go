@@ -63,6 +63,7 @@ type Archiver struct {
 	verifying    sync.Mutex             // held while a client verifies a backup
 	due          chan struct{}          // capacity 1: see checkNow
 	known        archive.Backup         // the newest backup seen as leader; used only by Run
+	pruned       archive.Backup         // known at the last deletion of expired backups; used only by Run
 	claim        archive.Claim          // permission to write to the archive, as of when known was found; used only by Run
 	writer       writer                 // the cluster's writer identity for claim; used only by Run
 	newest       *metric.Gauge          // Unix time of the newest backup
@@ -166,6 +167,9 @@ func leads(m Member) bool {
 	return s.Leader == s.Member && s.Recovery == nil
 }
 
+// CheckAccess returns an error if this member could not save a backup.
+func (a *Archiver) CheckAccess(ctx context.Context) error { return a.o.Archive.CheckAccess(ctx) }
+
 // checkNow lets Run look at the archive at once.
 func (a *Archiver) checkNow() {
 	select {
@@ -188,17 +192,17 @@ func (a *Archiver) warn(err error) {
 	}
 }
 
-// saveIfDue makes a backup if isDue requires it, and then deletes expired backups.
+// saveIfDue makes a backup if isDue requires it. After any new backup, also a manual one, it deletes expired ones.
 func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	// S3 charges per 1,000 listed names, so first list only the files since a.known. List everything only if a.known
-	// was deleted, a backup is due, or there may be a second writer.
+	// was deleted, a backup is due or new, or there may be a second writer.
 	view := m.View()
 	if a.known.Revision > 0 && a.writer == newWriter(view.Lineage.ID, view.Runs()) && a.rival.Load() == nil {
 		recent, err := a.o.Archive.ListSince(ctx, a.known.Time)
 		if err != nil {
 			return err
 		}
-		if _, forked := a.claim.Rival(recent, time.Now()); !forked && !a.isDue(recent) {
+		if _, forked := a.claim.Rival(recent, time.Now()); !forked && !a.isDue(recent) && a.known.ID() == a.pruned.ID() {
 			return nil
 		}
 	}
@@ -232,9 +236,11 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 		a.o.Log.Info("made a backup", attrs...)
 		return nil
 	})
-	if !due || ctx.Err() != nil {
+	isNew := err == nil && a.known.Revision > 0 && a.known.ID() != a.pruned.ID()
+	if (!due && !isNew) || ctx.Err() != nil {
 		return err
 	}
+	a.pruned = a.known
 	// Prune even after a failed backup, to make room if the destination is full. Read the clock again: relative to now,
 	// the new backup would be dated in the future, and could be deleted first.
 	return errors.Join(err, a.o.Archive.PruneFor(ctx, a.claim, a.o.Keep, time.Now()))

@@ -2,6 +2,7 @@ package archiver_test
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"log/slog"
 	"slices"
@@ -124,6 +125,33 @@ func TestArchiver_DeletesOldBackups(t *testing.T) {
 		all, err := a.List(t.Context())
 		must(t, err)
 		return !slices.Contains(all.Backups, old)
+	})
+}
+
+// Manual backups postpone the scheduled one, which therefore may never be due.
+func TestArchiver_DeletesOldBackupsAfterManualOnes(t *testing.T) {
+	testenv.Parallel(t)
+	a := open(t, t.TempDir())
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	member := newLeader(t, 100)
+	backups := archiver.Backups{Archiver: archiver.New(archiver.Options{
+		Archive: a, Interval: time.Hour, Check: 10 * time.Millisecond, Keep: archive.Retention{Count: 2, Interval: time.Hour},
+		Log: slog.New(slog.DiscardHandler),
+	})}
+	running.Go(func() { backups.Run(ctx, member) })
+	scheduled := awaitBackup(t, a, 100)
+	for range 8 {
+		time.Sleep(2 * time.Millisecond) // backups are named after their millisecond
+		_, err := backups.Save(ctx)
+		must(t, err)
+	}
+	wait.For(t, "the first and the last backups to remain", func() bool {
+		all, err := a.List(ctx)
+		must(t, err)
+		return len(all.Backups) <= 4 && all.Backups[0].ID() == scheduled.ID() // the fourth if an hour has just begun
 	})
 }
 
