@@ -1,6 +1,6 @@
 // Package config parses and checks the settings of a server. It reads the
 // configuration file and looks up host names; it never logs, creates files or
-// touches the data directory.
+// changes the data directory.
 //
 // Every setting is declared once, in settings.go. Flags, environment variables,
 // keys of the file, the help text and the settings in the start-up log are
@@ -17,6 +17,7 @@
 package config
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -25,12 +26,15 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/netaddr"
 )
 
 // Server is one complete, checked set of settings. Durations, sizes and
 // addresses are already typed; lists are nil when empty.
 type Server struct {
-	given map[string]given // where the values come from; the others are defaults
+	given       map[string]given // where the values come from; the others are defaults
+	derivedHost string           // see DerivedHost
 
 	Witness bool // see ParseWitness
 
@@ -95,7 +99,7 @@ type Server struct {
 	ReplicaMaxStaleness time.Duration // how long a replica serves after it was last known to be up to date
 	JoinToken           string        // authorizes joining, and identifies the cluster
 	AuthorityFile       string        // file with the cluster's CA; used by a member without data
-	Host                string        // address of this machine, for URLs that are not set
+	Host                string        // address or name of this machine, for URLs that are not set
 	Discovery           Discovery
 	Follow              Follow
 	StrictReconfigCheck bool
@@ -337,6 +341,7 @@ func newParser(s *Server, env []string, called string) *parser {
 		removed: make(map[string]given),
 		home:    homeOf(env, called),
 		address: routeAddress,
+		named:   netaddr.Named,
 	}
 }
 
@@ -409,8 +414,9 @@ type parser struct {
 	gates   map[Gate]bool    // set by flags that --feature-gates has replaced
 	removed map[string]given // flags without a replacement that a new member cannot ignore
 	notes   []Note
-	home    func(name string) (string, error)  // default data directory of a member
-	address func(to ...string) (string, error) // address of this machine, as seen from the given ones
+	home    func(name string) (string, error)                        // default data directory of a member
+	address func(to ...string) (string, error)                       // address of this machine, as seen from the given ones
+	named   func(ctx context.Context, name string) ([]string, error) // addresses of this machine with a name
 
 	clearByDefault bool // members use TLS only if a setting asks for it, as in etcd
 }
@@ -436,6 +442,7 @@ func (p *parser) give(g given) {
 		p.note(slog.LevelInfo, "%s overrides %s", g.from, before.from)
 	case g.rank == rankFlag && name == "feature-gates": // etcd merges them
 		g.text = before.text + "," + g.text
+	case g.from == before.from && g.text == before.text: // a file of variables repeats a line
 	case g.rank != rankFlag: // scripts append flags to replace earlier ones
 		p.note(slog.LevelWarn, "%s overrides %s", g.from, before.from)
 	}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -58,6 +59,12 @@ func runParse(t *testing.T, d *datadriven.TestData) string {
 	s := new(Server)
 	p := newParser(s, env, called)
 	p.address = func(...string) (string, error) { return "198.51.100.7", nil }
+	p.named = func(_ context.Context, name string) ([]string, error) {
+		if all := map[string][]string{"m1": {"172.18.0.2", "fd00::2"}, "laptop": {"127.0.1.1"}}[name]; all != nil {
+			return all, nil
+		}
+		return nil, errors.New("no such host")
+	}
 	err := p.parse(s, args, env)
 
 	var b strings.Builder

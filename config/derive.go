@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -162,88 +161,6 @@ func secure(urls URLs) {
 	}
 }
 
-// deriveAddresses sets the addresses of a member that other machines have to reach,
-// unless they are given: it listens on Host, or on the address from which it reaches
-// the cluster that it joins.
-func (p *parser) deriveAddresses(s *Server) error {
-	remote, err := s.remoteMembers()
-	if err != nil || (len(remote) == 0 && s.Host == "") {
-		return err
-	}
-	for _, side := range []struct {
-		flag, advertised string
-		listen, own      *URLs
-		tls              TLS
-	}{
-		{"listen-peer-urls", "initial-advertise-peer-urls", &s.ListenPeerURLs, &s.InitialAdvertisePeerURLs, s.PeerTLS},
-		{"listen-client-urls", "advertise-client-urls", &s.ListenClientURLs, &s.AdvertiseClientURLs, s.ClientTLS},
-	} {
-		if p.isGiven(side.flag) || len(*side.listen) == 0 {
-			continue
-		}
-		host := s.Host
-		if unbracketed, ok := strings.CutPrefix(host, "["); ok { // as in URLs
-			host = strings.TrimSuffix(unbracketed, "]")
-		}
-		if host != "" && host != "localhost" && net.ParseIP(host) == nil {
-			return fmt.Errorf("config: --host=%s: must be an IP address of this machine, without a port", s.Host)
-		}
-		if host == "" {
-			if host, err = p.address(remote...); err != nil {
-				return fmt.Errorf("config: cannot determine the address of this machine: set --host: %w", err)
-			}
-		}
-		own := slices.Clone(*side.listen)
-		for i := range own {
-			own[i].Host = net.JoinHostPort(host, own[i].Port())
-		}
-		if side.tls.certified() || s.PeerTLS.Cluster {
-			secure(own)
-		}
-		if !p.isGiven(side.advertised) {
-			*side.own = own
-		}
-		if side.flag == "listen-client-urls" {
-			// Linux does not let a listener on all addresses share its port with the one on localhost.
-			if net.ParseIP(host).IsUnspecified() && runtime.GOOS == "linux" {
-				return fmt.Errorf("config: --host=%s: must be one address of this machine; to listen on all, set "+
-					"--listen-client-urls and --advertise-client-urls", s.Host)
-			}
-			local := slices.Clone(*side.listen) // where clients on this machine expect it
-			if host == "127.0.0.1" {
-				// The same address under another name would be in use. An https and an http URL may share one.
-				for i := range local {
-					local[i].Host = own[i].Host
-				}
-			}
-			own = slices.Concat(own, local)
-		}
-		*side.listen = own
-		if s.Host == "" {
-			p.note(slog.LevelInfo, "listening on %s, so that the other members can connect; use --%s to change that", own, side.flag)
-		}
-	}
-	return nil
-}
-
-// remoteMembers returns the addresses of --join that are on other machines.
-func (s *Server) remoteMembers() (remote []string, err error) {
-	for _, given := range s.Join {
-		address := given
-		if !strings.Contains(address, "://") {
-			address = "http://" + address
-		}
-		parsed, err := ParseURLs([]string{address})
-		if err != nil || parsed[0].Scheme[0] != 'h' || parsed[0].Hostname() == "" {
-			return nil, fmt.Errorf("config: --join=%s: must be HOST:PORT of a member", hidePasswords(given))
-		}
-		if !loopback.Only(parsed[0].String()) {
-			remote = append(remote, parsed[0].Host)
-		}
-	}
-	return remote, nil
-}
-
 // advertisedPeers returns the peer URLs to advertise: those in the initial
 // cluster, or else those that the member listens on.
 func (p *parser) advertisedPeers(s *Server) (URLs, error) {
@@ -275,24 +192,6 @@ func (p *parser) advertisedPeers(s *Server) (URLs, error) {
 func (s *Server) hasData() bool {
 	_, err := os.Stat(filepath.Join(datadir.Find(s.DataDir), datadir.Identity))
 	return err == nil
-}
-
-// routeAddress returns the source address that this machine uses for the first
-// target to which it has a route. Nothing is sent: connecting a UDP socket only
-// consults the routing table.
-func routeAddress(targets ...string) (string, error) {
-	var firstErr error
-	dialer := net.Dialer{Timeout: lookupTimeout}
-	for _, target := range append(targets, "192.0.2.1:9", "[2001:db8::1]:9") { // reserved for documentation
-		c, err := dialer.Dial("udp", target)
-		if err != nil {
-			firstErr = errors.Join(firstErr, err)
-			continue
-		}
-		defer c.Close()
-		return c.LocalAddr().(*net.UDPAddr).IP.String(), nil
-	}
-	return "", firstErr
 }
 
 func (a *AutoCompaction) derive() error {

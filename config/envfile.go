@@ -47,6 +47,7 @@ func ParseVariables(path string, text []byte) (*VariablesFile, bool, error) {
 		return nil, true, fmt.Errorf("%s:%d: the text is not valid UTF-8: systemd rejects the file", path, line)
 	}
 	f := &VariablesFile{lines: make(map[string]string)}
+	values := map[string]string{}
 	r := variableReader{text: string(text), line: 1}
 	for r.next() {
 		at := fmt.Sprintf("%s:%d", path, r.began)
@@ -66,10 +67,10 @@ func ParseVariables(path string, text []byte) (*VariablesFile, bool, error) {
 		if r.mixed {
 			note("%s: the text after the quotation mark is part of the value, not a comment", r.name)
 		}
-		if before := f.lines[r.name]; before != "" {
+		if before := f.lines[r.name]; before != "" && values[r.name] != r.value {
 			note("%s overrides %s", r.name, before)
 		}
-		f.lines[r.name] = at
+		f.lines[r.name], values[r.name] = at, r.value
 		f.Env = append(f.Env, r.name+"="+r.value)
 	}
 	return f, true, nil

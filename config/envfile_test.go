@@ -29,6 +29,7 @@ func TestParseVariables_ReadsAsSystemdDoes(t *testing.T) {
 		{"byte order mark before a comment", "\ufeff# ETCD=\nETCD_WAL_DIR=/x\n", "ETCD_WAL_DIR=/x", ""},
 		{"open quotation mark", "ETCD_NAME=\"m1\nETCD_WAL_DIR=/x\n", "ETCD_NAME=m1\nETCD_WAL_DIR=/x\n",
 			"F:1: ETCD_NAME: the quotation mark is not closed, so the value continues on the next lines"},
+		{"twice with one value", "ETCD_NAME=m1\nETCD_NAME=\"m1\"\n", "ETCD_NAME=m1|ETCD_NAME=m1", ""},
 		{"twice", "ETCD_NAME=m1\nETCD_NAME=m2\n", "ETCD_NAME=m1|ETCD_NAME=m2", "F:2: ETCD_NAME overrides F:1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

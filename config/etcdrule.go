@@ -26,7 +26,7 @@ func (p *parser) compareWithEtcd(s *Server, file string, overrides []given) {
 		called = "etcd"
 	}
 	q := newParser(etcd, nil, called)
-	q.home, q.address, q.clearByDefault = p.home, p.address, p.clearByDefault
+	q.home, q.address, q.named, q.clearByDefault = p.home, p.address, p.named, p.clearByDefault
 	if q.readFile(file) != nil {
 		return
 	}

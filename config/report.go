@@ -40,12 +40,13 @@ type Effective struct {
 
 	Live  bool `json:"-"` // it can be changed while a server runs
 	Equal bool `json:"-"` // it should be the same on all members of a cluster
+	Own   bool `json:"-"` // etcd has no such setting
 }
 
 // Effective returns all settings in the order of the help text.
 func (s *Server) Effective() (all []Effective) {
 	for _, row := range rows(settings(s)) {
-		e := Effective{Name: row.name, Value: row.value.show(), Source: "default", Live: row.live, Equal: row.equal}
+		e := Effective{Name: row.name, Value: row.value.show(), Source: "default", Live: row.live, Equal: row.equal, Own: row.own}
 		if g, ok := s.given[row.name]; ok {
 			e.Source, e.From = g.source(), g.place()
 		}
@@ -63,6 +64,9 @@ func (s *Server) IsSet(name string) bool {
 	_, ok := s.given[name]
 	return ok
 }
+
+// File returns the path of the configuration file, or "".
+func (s *Server) File() string { return s.given["config-file"].text }
 
 // Source returns where a setting is given: FILE:LINE, or the name of the variable or flag.
 func (s *Server) Source(name string) string {

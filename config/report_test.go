@@ -46,7 +46,7 @@ FILE:6: dat-dir: unknown setting is ignored: did you mean data-dir?
 
 	from := make(map[string]Effective)
 	for _, s := range r.Settings {
-		s.Live, s.Equal = false, false
+		s.Live, s.Equal, s.Own = false, false, false
 		from[s.Name] = s
 	}
 	for name, want := range map[string]Effective{

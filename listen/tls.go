@@ -75,6 +75,7 @@ type Credentials struct {
 	suites     []uint16
 	base       *tls.Config
 	files      *pemfile.Loader[material]
+	initial    *material // the contents at Load
 
 	open connections
 }
@@ -144,6 +145,7 @@ func (t TLS) Load() (*Credentials, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.initial = c.files.Last()
 	return c, nil
 }
 

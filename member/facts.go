@@ -29,9 +29,10 @@ type facts struct {
 	hold        *formatHold
 	disks       *disks
 	settings    func() leader.AutopilotSettings
-	lost        func() error        // see storage.lost
-	restoring   func() bool         // see applied.restoring
-	describe    func(*health.Facts) // see Member.Describe; nil: nothing to add
+	lost        func() error          // see storage.lost
+	restoring   func() bool           // see applied.restoring
+	describe    func(*health.Facts)   // see Member.Describe; nil: nothing to add
+	outlook     func() health.Outlook // see Member.DescribeOutlook; nil: unknown
 
 	asker health.Asker
 }
@@ -100,9 +101,17 @@ func progressOf(s *replica.Status, id uint64) replica.Progress {
 	return replica.Progress{}
 }
 
+// DescribeOutlook sets the source of health.Facts.Outlook. It must be called before Run.
+func (m *Member) DescribeOutlook(outlook func() health.Outlook) { m.facts.outlook = outlook }
+
 // full returns this member's health facts, including those that the server adds.
 func (fs *facts) full() health.Facts {
+	var outlook health.Outlook
+	if fs.outlook != nil {
+		outlook = fs.outlook() // first, because it may wait, and the other facts must be current
+	}
 	f := fs.brief()
+	f.Outlook = outlook
 	if fs.describe != nil {
 		fs.describe(&f)
 	}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"slices"
 	"sync"
+
+	"github.com/kvorum/kvorum/state"
 )
 
 // callReach is a call to any member. Request: a list of addresses as JSON. Response: those of them
@@ -73,4 +75,13 @@ func (r reachability) reach(ctx context.Context, id uint64, addresses []string) 
 		}
 	}
 	return reached
+}
+
+// Probe opens a new connection to another member, and returns its error.
+func (m *Member) Probe(ctx context.Context, other state.Member) error {
+	if m.peers == nil {
+		return nil
+	}
+	_, err := m.peers.Probe(ctx, uint64(other.ID), other.PeerURLs)
+	return err
 }

@@ -2,12 +2,16 @@ package server
 
 import (
 	"context"
+	"net"
+	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/netaddr"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -22,7 +26,7 @@ const (
 // The configured address may be outdated, because operators often leave it unchanged after "member update". So the
 // recorded address is replaced only if no peer reaches this member there, and some peer reaches it at the configured
 // address. The recorded address then works, so the two never alternate. An address that an operator records while this
-// member runs takes precedence.
+// member runs takes precedence. As an exception, a DNS name in --host replaces IP addresses as soon as it works.
 func (s *Server) followAddress(ctx context.Context) {
 	recorded := func() []string {
 		own, _ := s.member.View().Member(state.MemberID(s.dir.Identity.Member))
@@ -46,6 +50,8 @@ func (s *Server) followAddress(ctx context.Context) {
 		cancel()
 		at := func(address string) bool { return slices.Contains(reached, address) }
 		switch {
+		case netaddr.IsName(s.Settings.Host) && !slices.ContainsFunc(hostsOf(before), netaddr.IsName) && slices.ContainsFunc(wanted, at):
+			moved++
 		case slices.ContainsFunc(before, at):
 			s.log.Info("the members reach this one at its recorded address, so --initial-advertise-peer-urls has no effect; \"member update\" changes the address", "peer-urls", before, "initial-advertise-peer-urls", wanted)
 			return
@@ -70,6 +76,36 @@ func (s *Server) followAddress(ctx context.Context) {
 		case <-time.After(moveInterval):
 		}
 	}
+}
+
+// movedTo returns the configured peer URLs if this member listens at none of its recorded ones, and otherwise nil.
+func (s *Server) movedTo() []string {
+	own, _ := s.otherMembers()
+	wanted := s.Settings.InitialAdvertisePeerURLs.Strings()
+	mayLeadHere := func(text string) bool {
+		recorded, err := url.Parse(text)
+		if err != nil || slices.Contains(wanted, text) || net.ParseIP(recorded.Hostname()) == nil {
+			return true
+		}
+		return slices.ContainsFunc(s.Settings.ListenPeerURLs, func(u url.URL) bool {
+			onAll := net.ParseIP(u.Hostname()).IsUnspecified()
+			return u.Host == recorded.Host || (onAll && netaddr.IsLocal(recorded.Hostname()))
+		})
+	}
+	if len(own.PeerURLs) == 0 || slices.ContainsFunc(own.PeerURLs, mayLeadHere) {
+		return nil
+	}
+	return wanted
+}
+
+// hostsOf returns the host names and IP addresses in URLs.
+func hostsOf(urls []string) (hosts []string) {
+	for _, text := range urls {
+		if u, err := url.Parse(text); err == nil && strings.HasPrefix(u.Scheme, "http") {
+			hosts = append(hosts, u.Hostname())
+		}
+	}
+	return hosts
 }
 
 // takenOver reports whether another member is now recorded with the peer URLs urls, as after two members have exchanged

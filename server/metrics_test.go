@@ -64,6 +64,7 @@ etcd_network_snapshot_receive_success etcd_network_snapshot_receive_total_durati
 
 // still are the metrics that it need not change, each with the reason.
 var still = map[string]string{
+	"kvorum_server_risks":                                "the members are set up correctly",
 	"etcd_server_is_learner":                             "it is 1 only until the member that joins is promoted",
 	"kvorum_history_cache_hits_total":                    "the indexes of older revisions may already have expired",
 	"kvorum_lease_expiries_postponed_total":              "the leader is neither slow nor suspended",

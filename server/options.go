@@ -115,9 +115,12 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 	}
 }
 
+// quotaOf returns the storage quota in bytes, which is negative if there is none.
+func quotaOf(s *config.Server) int64 { return cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes) }
+
 func autopilotSettings(s *config.Server) leader.AutopilotSettings {
 	return leader.AutopilotSettings{
-		Off: !s.Autopilot, QuotaBytes: cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes),
+		Off: !s.Autopilot, QuotaBytes: quotaOf(s),
 		RequestBytesMax: s.MaxRequestBytes, GiveUpHistory: s.AutoCompaction.WhenFull,
 	}
 }
@@ -213,7 +216,7 @@ func newArchiver(s *config.Server, metrics *metric.Registry, log *slog.Logger) (
 		return nil, fmt.Errorf("automatic backups: %w", err)
 	}
 	return archiver.New(archiver.Options{
-		Archive: to, Location: b.To, Pieces: b.Pieces, DataDir: s.DataDir, Interval: b.Interval, Changes: b.Changes, Keep: archive.Retention{Count: b.Keep, Age: b.KeepAge}, Metrics: metrics, Log: log,
+		Archive: to, Location: b.To, Pieces: b.Pieces, DataDir: s.DataDir, Interval: b.Interval, Changes: b.Changes, Keep: archive.Retention{Count: b.Keep, Age: b.KeepAge, Interval: b.Interval}, Metrics: metrics, Log: log,
 	}), nil
 }
 

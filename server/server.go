@@ -27,6 +27,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/member"
@@ -69,6 +70,10 @@ type Options struct {
 	Reloads <-chan *config.Server
 	Level   *slog.LevelVar // the level of Logger, which a reload changes; default: none
 
+	// NextSettings returns the settings with which this process would start now, for the findings of doctor.
+	// Default: the settings and addresses are not checked.
+	NextSettings func() (*config.Server, error)
+
 	// DialPeer connects to the address of another member. TLS, if its URL requires
 	// it, is added on top. Default: a net.Dialer.
 	DialPeer DialFunc
@@ -102,6 +107,7 @@ type Server struct {
 	audit     *audit.Log         // non-nil even while auditing is off
 	archiver  *archiver.Archiver // nil: no automatic backups
 	member    *member.Member
+	outlook   *outlook
 	api       *api.API
 	peerHTTP  *httpServer // answers members that have no identity yet
 
@@ -212,6 +218,8 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	options.Connections = listen.ClientConnections(s.metrics).Value
 	options.Machine = s.machineFacts()
 	options.Settings, options.RecentLog = s.effective, recent.Lines
+	s.outlook = newOutlook(s.riskChecks(o.NextSettings), settings.Name, s.metrics, s.log)
+	s.member.DescribeOutlook(func() health.Outlook { return health.Outlook{Risks: s.outlook.report(), MovedTo: s.movedTo()} })
 	if s.archiver != nil {
 		options.Backups = archiver.Backups{Archiver: s.archiver}
 	}
@@ -220,11 +228,18 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		Cluster: s.dir.Identity.Cluster, View: s.member.View, Members: s.api.Members(), Token: settings.InitialClusterToken,
 		CertificateDir: certificateDir(s.Settings), TrustLocal: trustsLocal(s.Settings), Logger: s.log,
 		Recovered: s.member.Recovered, Rotation: s.listeners, HasLeader: s.hasLeader, Barrier: s.member.Barrier,
+		Space: s.space, Settings: s.effective,
 	})
 	return s, nil
 }
 
 func (s *Server) hasLeader() bool { return s.member.Status().Leader != 0 }
+
+// space returns the size of the data and the storage quota in effect, in bytes.
+func (s *Server) space() (used, quota int64) {
+	used, _ = s.member.Size()
+	return used, quotaOf(s.reloaded.Load())
+}
 
 func (s *Server) close() {
 	s.httpPort.stop()
@@ -311,6 +326,7 @@ func (s *Server) serve(ctx context.Context) error {
 	defer stopAPI()
 	g.Go(func() error { s.api.Run(apiCtx); return nil })
 	g.Go(func() error { s.maintainCertificates(apiCtx); return nil })
+	g.Go(func() error { s.outlook.run(apiCtx); return nil })
 	s.serveDNS(apiCtx, g)
 	published := func() {}
 	if s.archiver != nil {
@@ -328,7 +344,7 @@ func (s *Server) serve(ctx context.Context) error {
 			return err
 		}
 		published()
-		g.Go(func() error { s.followAddress(memberCtx); return nil })
+		g.Go(func() error { s.followAddress(memberCtx); s.rememberHost(memberCtx); return nil })
 		g.Go(func() error { s.resetRootPassword(memberCtx); return nil })
 		if s.Settings.Replica {
 			s.member.AwaitReplica(memberCtx)

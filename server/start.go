@@ -5,7 +5,12 @@ import (
 	"context"
 	"errors"
 	"math"
+	"os"
+	"path/filepath"
+	"strings"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/rules/startup"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -22,9 +27,13 @@ func (s *Server) planStart(ctx context.Context) (*bootstrap.Start, error) {
 	if err := checkFiles(s.Settings); err != nil {
 		return nil, err
 	}
+	if err := s.settleHost(ctx, start); err != nil {
+		return nil, err
+	}
 	if start.HasData() { // No need to reserve the ports: this start changes no file before they are open.
 		return start, nil
 	}
+	s.warnOfOtherNames()
 	if err := cmp.Or(s.ports.reserve(ctx, s.Settings)...); err != nil || start.Action != startup.Convert {
 		return start, err
 	}
@@ -32,6 +41,26 @@ func (s *Server) planStart(ctx context.Context) (*bootstrap.Start, error) {
 		return nil, err
 	}
 	return bootstrap.Inspect(s.Settings, s.log)
+}
+
+// warnOfOtherNames warns if a new data directory is derived from --name, and a stopped member has one beside it.
+func (s *Server) warnOfOtherNames() {
+	dir := s.Settings.DataDir
+	suffix, isDerived := strings.CutPrefix(filepath.Base(dir), s.Settings.Name)
+	if s.Settings.IsSet("data-dir") || !isDerived || !datadir.IsNew(dir) {
+		return
+	}
+	entries, _ := os.ReadDir(filepath.Dir(dir)) // it may not exist yet
+	for _, e := range entries {
+		other := filepath.Join(filepath.Dir(dir), e.Name())
+		if _, member := host.Owner(other); member == 0 || !strings.HasSuffix(other, suffix) {
+			continue
+		}
+		if running, _ := host.IsRunning(other); !running {
+			s.log.Warn("this member starts without data, because its data directory depends on --name; to continue with the "+
+				"data under another name, stop it and set --data-dir", "data-dir", dir, "other-data-dir", other)
+		}
+	}
 }
 
 // openMember carries out the plan of the start, and opens the member.

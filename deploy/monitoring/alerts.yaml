@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has no quorum or no leader
           description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
-          findings: no-quorum no-leader no-response waiting-for-member waiting-for-data
+          findings: no-quorum no-leader no-response waiting-for-member waiting-for-data addresses-changed
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#members-and-quorum
 
       - alert: KvorumMemberDown
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has {{ $value }} leaders
           description: Clients may read and write different data. A member may have bootstrapped a second cluster; "kvorum doctor" names it.
-          findings: several-leaders second-cluster
+          findings: several-leaders several-clusters second-cluster
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#members-and-quorum
 
       - alert: KvorumLinkDown
@@ -234,6 +234,16 @@ groups:
           description: The client cannot reconnect after that. "kvorum cert list" shows its address.
           findings: client-certificate-expires client-certificate-expired
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#certificates-and-backups
+
+      - alert: KvorumMemberAtRisk
+        expr: kvorum_server_risks > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The member {{ $labels.instance }} would fail after a restart or as the leader
+          description: Do not restart it yet. "kvorum doctor" and its log name the certificate, address or setting, and the remedy.
+          findings: certificate-unusable certificate-rejected configuration-invalid configuration-harmful address-lost address-public member-quota-low backups-at-risk
+          runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#risks-of-a-restart
 
       - alert: KvorumBackupsFailing
         expr: |

@@ -252,3 +252,14 @@ tests:
       - expr: 'ALERTS{alertstate="firing"}'
         eval_time: 10m
         exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumNotFollowing", severity="warning"}', value: 1}]
+
+  - name: a member would not survive a restart, and another one is corrected in time
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_server_risks{job="kvorum", instance="m1"}', values: "0x4 1x15"}
+      - {series: 'kvorum_server_risks{job="kvorum", instance="m2"}', values: "0x4 1x5 0x9"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 15m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumMemberAtRisk", instance="m1", severity="warning"}', value: 1}]

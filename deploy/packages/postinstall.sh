@@ -29,6 +29,9 @@ configure: | 1:) # dpkg and rpm, unless they upgrade
 	;;
 esac
 
+# The server gets the content of this file from systemd anyway. If it may read the file, it reports mistakes before a restart.
+[ -z "$(find $conf -maxdepth 0 -type f -group root 2>/dev/null)" ] || chgrp etcd $conf
+
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
 if systemctl --quiet is-active kvorum-proxy; then

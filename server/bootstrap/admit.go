@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/state"
@@ -24,6 +26,9 @@ type joinRequest struct {
 
 	// Rejoin extends Replace to a member that has not published itself. It may have acknowledged entries already.
 	Rejoin bool `json:"rejoin,omitempty"`
+
+	// Quota is the storage quota of the new member in bytes. It is negative for none, and 0 from earlier versions.
+	Quota int64 `json:"quota,omitempty"`
 }
 
 // Each role has its own path for a joinRequest, so an earlier version rejects a role that it does not know. It would
@@ -62,6 +67,11 @@ func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *status
 	}
 	if reason := request.conflict(members, explicit(o.Token)); reason != "" {
 		return none, &statusError{http.StatusConflict, reason}
+	}
+	if o.Space != nil && path != witnessPath {
+		if reason := request.lacksSpace(o.Space()); reason != "" {
+			return none, &statusError{http.StatusConflict, reason}
+		}
 	}
 	if lost >= 0 {
 		if err := o.removeLost(r, view.Members()[lost]); err != nil {
@@ -116,6 +126,16 @@ func (q joinRequest) replaces(m state.Member) bool {
 	mayReplace := q.Replace && (m.Name != "" || q.Rejoin)
 	return mayReplace &&
 		slices.Equal(slices.Sorted(slices.Values(m.PeerURLs)), slices.Sorted(slices.Values(q.PeerURLs)))
+}
+
+// lacksSpace returns why the quota of a new member is too low, or "". Its first write would stop the writes of all
+// members. The cluster's own quota is always accepted, so that a full cluster can replace a member.
+func (q joinRequest) lacksSpace(used, quota int64) string {
+	if q.Quota <= 0 || q.Quota > used || (quota > 0 && q.Quota >= quota) {
+		return ""
+	}
+	return fmt.Sprintf("the cluster has %s of data, but the quota of this member is only %s: start it with "+
+		"--quota-backend-bytes=%d, as the others", humanize.IBytes(uint64(used)), humanize.IBytes(uint64(q.Quota)), quota)
 }
 
 // removeLost removes a member that has lost its data. Its successor is a new member, because

@@ -84,6 +84,10 @@ type Identity struct {
 	// commas. It connects to them to receive its first data, because they may be unable to connect to it.
 	Others string `json:"others,omitempty"`
 
+	// Host is the address at which the cluster knows a member that has chosen it without a setting. Package config reads
+	// it too. Versions before 0.10.0 drop it.
+	Host string `json:"host,omitempty"`
+
 	// Removed is set when the removal of the member from its cluster is
 	// confirmed (see replica.Status.RemovalConfirmed). It cannot start again.
 	Removed bool `json:"removed,omitempty"`
@@ -384,6 +388,13 @@ func (d *DataDir) SaveIdentity(id Identity) error {
 	}
 	d.Identity = id
 	return nil
+}
+
+// SaveHost replaces Identity.Host on disk. It leaves d unchanged, because a running server reads that without a lock.
+func (d *DataDir) SaveHost(host string) error {
+	id := d.Identity
+	id.Host = host
+	return (&DataDir{Path: d.Path}).SaveIdentity(id)
 }
 
 // writeDurably replaces a file atomically. The next call overwrites a temporary file that a crash has left.

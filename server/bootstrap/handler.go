@@ -73,6 +73,12 @@ type HandlerOptions struct {
 	// CertificateDir does the same as Authority, also on a witness that does not have the key of the CA.
 	CertificateDir string
 
+	// Space returns the size of the data and this member's quota, in bytes. nil: any quota is accepted.
+	Space func() (used, quota int64)
+
+	// Settings returns the settings in effect. nil: they are not served.
+	Settings func() []api.Setting
+
 	// Rotation serves "kvorum cert rotate". nil: the CA cannot be rotated.
 	Rotation Rotation
 
@@ -104,6 +110,9 @@ func (h *Handler) Start(o HandlerOptions) {
 	mux.HandleFunc("POST "+witnessCertificatePath, o.afterRecovery(o.certifyWitness))
 	mux.HandleFunc("GET "+rotationPath, o.forMembers(o.rotation))
 	mux.HandleFunc("POST "+rotationPath, o.forMembers(o.rotation))
+	if o.Settings != nil && o.CertificateDir != "" { // without the built-in CA, there are no join tokens
+		mux.HandleFunc("GET "+settingsPath, o.forMembers(func(w http.ResponseWriter, _ *http.Request) { respond(w, o.equalSettings()) }))
+	}
 	mux.HandleFunc("GET /members", o.forMembers(func(w http.ResponseWriter, r *http.Request) {
 		view := o.View()
 		if view.Index == 0 {

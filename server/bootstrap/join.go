@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/config"
 )
 
@@ -41,6 +43,7 @@ func newJoiner(o Options) *joiner {
 		request: joinRequest{
 			Name: s.Name, PeerURLs: s.InitialAdvertisePeerURLs.Strings(), Token: explicit(s.InitialClusterToken),
 			Replace: s.InitialClusterState == "auto" || rejoins, Rejoin: rejoins,
+			Quota: cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes),
 		},
 		reachTimeout: reachTimeout,
 	}

@@ -20,6 +20,8 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/format/equalsettings"
 )
 
 // MemberCommand returns the command member.
@@ -75,6 +77,9 @@ func memberAddCommand(a *cli.App) *cobra.Command {
 data directory. It counts toward the quorum immediately, even before it has started.
 To avoid that, add it with --learner and promote it when it has caught up.
 
+Under the name kvorum, the output also has the settings that should be equal on all
+members, such as the quota and the backup destination, but no passwords.
+
 "kvorum server --join" does all of this automatically.`,
 		Example: `
 {{program}} member add m4 --peer-urls=http://10.0.0.4:2380 --learner
@@ -99,17 +104,41 @@ To avoid that, add it with --learner and promote it when it has caught up.
 				if learner {
 					add = s.MemberAddAsLearner
 				}
+				var settings []equalsettings.Setting
+				if a.Called != cli.Etcdctl && !cli.WantsJSON(cmd) {
+					settings = settingsOf(ctx, cmd, s) // first, because adding a voter may cost the quorum
+				}
 				r, err := add(ctx, strings.Split(peerURLs, ","))
 				if err != nil {
 					return err
 				}
-				return a.Print(cmd, memberAddOutput((*pb.MemberAddResponse)(r), args[0]))
+				return a.Print(cmd, memberAddOutput((*pb.MemberAddResponse)(r), args[0], settings))
 			})
 		},
 	}
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "peer URLs of the new member, separated by commas")
 	cmd.Flags().BoolVar(&learner, "learner", false, "add it as a non-voting member")
 	return cmd
+}
+
+// settingsOf returns the settings that a new member should share with the one that responds, unless they are defaults.
+// It returns none for a server without the HTTP API, such as etcd.
+func settingsOf(ctx context.Context, cmd *cobra.Command, s *cli.Session) []equalsettings.Setting {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout/3) // leave time for the request that matters
+	defer cancel()
+	var details apiclient.MemberDetails
+	if _, err := s.Request(ctx, apiclient.Request{Path: "member"}, &details); err != nil {
+		return nil
+	}
+	values := map[string]any{}
+	for _, one := range details.Settings {
+		values[one.Name] = one.Value
+	}
+	all, warning := equalsettings.Select(values)
+	if warning != "" {
+		cmd.PrintErrln("Warning:", warning)
+	}
+	return equalsettings.Changed(all)
 }
 
 func memberPromoteCommand(a *cli.App) *cobra.Command {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/format/equalsettings"
 )
 
 // endpointHealth, endpointStatus and endpointHash are the results of one
@@ -207,7 +208,7 @@ func memberListOutput(r *pb.MemberListResponse, hex bool) printer.Output {
 }
 
 // memberAddOutput includes the settings to start the new member with.
-func memberAddOutput(r *pb.MemberAddResponse, name string) printer.Output {
+func memberAddOutput(r *pb.MemberAddResponse, name string, settings []equalsettings.Setting) printer.Output {
 	return printer.Output{
 		Message: r,
 		Simple: func(p *printer.Printer) {
@@ -231,6 +232,9 @@ func memberAddOutput(r *pb.MemberAddResponse, name string) printer.Output {
 			p.Linef("ETCD_INITIAL_CLUSTER=%q", strings.Join(cluster, ","))
 			p.Linef("ETCD_INITIAL_ADVERTISE_PEER_URLS=%q", strings.Join(r.GetMember().GetPeerURLs(), ","))
 			p.Linef("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")
+			for _, s := range settings {
+				p.Linef("%s", s.Variable())
+			}
 		},
 	}
 }

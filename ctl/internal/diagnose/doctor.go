@@ -138,9 +138,12 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 	d := diagnosis{Findings: []finding{}}
 	var report health.Cluster
 	err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-		var workload sync.WaitGroup
-		defer workload.Wait()
-		workload.Go(func() { d.workload = workloadFindings(ctx, s) })
+		var others sync.WaitGroup
+		defer others.Wait()
+		others.Go(func() { d.workload = workloadFindings(ctx, s) })
+		var clusters health.Verdict
+		var several bool
+		others.Go(func() { clusters, several = severalClusters(ctx, a, cfg) })
 		r, discrepancies, err := askAndContact(ctx, a, cfg)
 		if failover.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Code: exit.BadConnection, Err: err})
@@ -162,6 +165,10 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 				d.Status = &v
 				d.Findings = append(d.Findings, splitFinding)
 			}
+		}
+		if others.Wait(); several {
+			d.Status = &clusters
+			d.Findings = slices.Insert(d.Findings, 0, severalClustersFinding)
 		}
 		return nil
 	}, cli.To(cfg), cli.NoDeadline, cli.StartupWait(diagnosisStartupWait))

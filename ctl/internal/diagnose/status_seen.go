@@ -32,8 +32,17 @@ func overrule(
 			leaders = append(leaders, m.Endpoint)
 		}
 	}
-	if v, split := splitSeenFromHere(ctx, a, cfg, leaders); split {
-		return v
+	var clusters health.Verdict
+	var several bool
+	var comparing sync.WaitGroup // concurrently, since both wait for the endpoints that are down
+	comparing.Go(func() { clusters, several = severalClusters(ctx, a, cfg) })
+	parts, split := splitSeenFromHere(ctx, a, cfg, leaders)
+	comparing.Wait()
+	if several {
+		return clusters
+	}
+	if split {
+		return parts
 	}
 	if len(unreachable) == 0 {
 		return v
@@ -72,12 +81,7 @@ var splitFinding = finding{
 
 // disagreeing returns two endpoints with the same cluster ID but different leaders or lineages, or nil.
 func disagreeing(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints []string) []string {
-	responses := make([]*pb.StatusResponse, len(endpoints))
-	var requests sync.WaitGroup
-	for i, endpoint := range endpoints {
-		requests.Go(func() { responses[i], _ = statusOf(ctx, a, cfg, endpoint) }) // nil agrees with all
-	}
-	requests.Wait()
+	responses := statusOfAll(ctx, a, cfg, endpoints) // nil agrees with all
 	for i, r := range responses {
 		for j, other := range responses[:i] {
 			if r.GetLeader() == 0 || other.GetLeader() == 0 || r.Header.GetClusterId() != other.Header.GetClusterId() {
@@ -89,6 +93,17 @@ func disagreeing(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints
 		}
 	}
 	return nil
+}
+
+// statusOfAll returns the status of each endpoint, or nil for one that fails.
+func statusOfAll(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints []string) []*pb.StatusResponse {
+	responses := make([]*pb.StatusResponse, len(endpoints))
+	var requests sync.WaitGroup
+	for i, endpoint := range endpoints {
+		requests.Go(func() { responses[i], _ = statusOf(ctx, a, cfg, endpoint) })
+	}
+	requests.Wait()
+	return responses
 }
 
 // clientURLs returns a client URL of each member that responds.

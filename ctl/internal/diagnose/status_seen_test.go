@@ -49,7 +49,7 @@ func TestStatus_ComparesTheConfiguredEndpoints(t *testing.T) {
 	}{
 		"agrees":          {statusServer{cluster: 1, leader: 1, history: 1}, "healthy"},
 		"older version":   {statusServer{cluster: 1, leader: 1}, "healthy"},
-		"another cluster": {statusServer{cluster: 2, leader: 2, history: 2}, "healthy"},
+		"another cluster": {statusServer{cluster: 2, leader: 2, history: 2}, "several-clusters"},
 		"another leader":  {statusServer{cluster: 1, leader: 2}, "split"},
 		"another history": {statusServer{cluster: 1, leader: 1, history: 2}, "split"},
 	} {

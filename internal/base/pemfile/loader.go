@@ -30,6 +30,7 @@ type Source[T any] struct {
 type Loader[T any] struct {
 	source Source[T]
 	last   atomic.Pointer[T]
+	unused atomic.Pointer[error] // see Rejection
 
 	mu struct {
 		sync.Mutex
@@ -65,6 +66,14 @@ func (s Source[T]) Load() (*Loader[T], error) {
 // Last returns the contents without checking for changes.
 func (l *Loader[T]) Last() *T { return l.last.Load() }
 
+// Rejection returns why the last check could not use the files, or nil. Load would fail with the same error.
+func (l *Loader[T]) Rejection() error {
+	if err := l.unused.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
 // Current is Reload, unless the files were checked within Recheck. Concurrent callers do not wait for the check.
 func (l *Loader[T]) Current() *T {
 	if l.mu.TryLock() {
@@ -90,6 +99,7 @@ func (l *Loader[T]) check() {
 	files, sum := l.read()
 	if sum == l.mu.accepted && renewErr == nil {
 		l.mu.refused = digest{}
+		l.unused.Store(nil)
 		return
 	}
 	if sum == l.mu.refused {
@@ -98,10 +108,12 @@ func (l *Loader[T]) check() {
 	fresh, err := l.parse(files)
 	if err = errors.Join(renewErr, err); err != nil {
 		l.mu.refused = sum
+		l.unused.Store(&err)
 		l.source.Report(fmt.Errorf("keeping the previous certificates: %w", err))
 		return
 	}
 	l.mu.accepted, l.mu.refused = sum, digest{}
+	l.unused.Store(nil)
 	l.last.Store(fresh)
 	if l.source.Changed != nil {
 		l.source.Changed()

@@ -95,7 +95,7 @@ func aboutSettings(c *Cluster) (list []Todo) {
 			if m.Witness && !strings.HasSuffix(name, "-timeout") && !strings.HasSuffix(name, "-interval") {
 				continue // it has no data and no clients
 			}
-			if m.Replica && strings.HasPrefix(name, "backup-") {
+			if (m.Replica || m.Witness) && strings.HasPrefix(name, "backup-") {
 				continue // only a leader takes backups
 			}
 			if values[name] == nil {

@@ -68,10 +68,20 @@ type Facts struct {
 	Settings    map[string]string `json:"settings,omitempty"` // settings that should be equal on all members
 	Backup      *LastBackup       `json:"backup,omitempty"`   // the last backup that the member knows of
 
+	Outlook
+
 	Refusals   Refusals      `json:"refusals,omitzero"`
 	CatalogAge time.Duration `json:"catalog_age,omitempty"` // age of the service catalog if stale, or 0
 
 	DueCertificates []certificate.InUse `json:"due_certificates,omitempty"` // of its clients; see certificate.Due
+}
+
+// Outlook is what a member would meet after a restart, or as the leader.
+type Outlook struct {
+	Risks []Risk `json:"risks,omitempty"` // those that the member can find alone
+
+	// MovedTo are the member's peer URLs if it does not listen at those that the cluster has recorded.
+	MovedTo []string `json:"moved_to,omitempty"`
 }
 
 // Syncs are totals since a member has started.

@@ -67,6 +67,7 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 func (c *Cluster) AddFindingsOf(minority *Cluster) {
 	fromIsolation := []string{
 		"no-quorum", "no-leader", "member-down", "member-not-started", "member-not-swapped", "waiting-for-member",
+		"addresses-changed",
 	}
 	reporter := minority.member(minority.Member)
 	for _, t := range minority.Todo {
@@ -121,10 +122,15 @@ func (c *Cluster) rejoinCommand(m *Member) string {
 func (c *Cluster) tlsFailure(to *Member) string {
 	for _, m := range c.Members {
 		for _, l := range m.links {
-			if ID(l.To) == to.ID && (strings.Contains(l.Error, "tls: ") || strings.Contains(l.Error, "x509: ")) {
+			if ID(l.To) == to.ID && IsTLSError(l.Error) {
 				return strings.TrimPrefix(l.Error, "peer: ")
 			}
 		}
 	}
 	return ""
+}
+
+// IsTLSError reports whether the text of a connection error names a failed handshake.
+func IsTLSError(text string) bool {
+	return strings.Contains(text, "tls: ") || strings.Contains(text, "x509: ")
 }

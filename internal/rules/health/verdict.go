@@ -174,6 +174,10 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	}
 	quorum := c.Answering >= c.Needed
 	awaited, _ := c.awaited()
+	outdated, moved := aboutMoved(c)
+	if moved {
+		add(outdated)
+	}
 	for _, m := range c.Members {
 		t, split := aboutSplit(c, &m)
 		switch {
@@ -183,13 +187,17 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 		case c.begins():
 			add(missingInitialMember(&m))
 		case len(awaited) > 0 && m.Voter: // aboutWitness says more
+		case moved:
+			t := silentMember(c, &m, quorum)
+			t.Text = "It is stopped, or no longer runs at " + strings.Join(m.PeerURLs, ",") + "."
+			add(t)
 		default:
 			add(silentMember(c, &m, quorum))
 		}
 	}
 	// Data are not lost where only TLS fails.
 	tlsFails := slices.ContainsFunc(list, func(t Todo) bool { return t.ID == "member-tls-failed" })
-	if !quorum && !c.begins() && !tlsFails {
+	if !quorum && !c.begins() && !tlsFails && !moved {
 		add(Todo{
 			ID: "no-quorum", Level: Bad, Title: "If too many members are permanently lost",
 			Text: "Compare the remaining data directories. The best one can continue as a single-member cluster, which others join. " +
@@ -233,7 +241,7 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 			Page: "keys/", PageTitle: "Look for large folders",
 		})
 	}
-	for _, t := range slices.Concat(aboutProgress(c), aboutCertificates(c, now), aboutWitness(c), aboutLinks(c), aboutFormat(c), aboutServing(c), aboutMachines(c), aboutSettings(c)) {
+	for _, t := range slices.Concat(aboutProgress(c), aboutCertificates(c, now), aboutRisks(c), aboutWitness(c), aboutLinks(c), aboutFormat(c), aboutServing(c), aboutMachines(c), aboutSettings(c)) {
 		add(t)
 	}
 	for _, t := range slices.Concat(aboutClientCertificates(c, now), aboutUnsharedBackups(c)) {

@@ -20,6 +20,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/format/equalsettings"
+	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
 // JoinTokenCommand returns the command join-token.
@@ -35,7 +37,10 @@ func JoinTokenCommand(*cli.App) *cobra.Command {
 
 Run it on the machine of a member. Until it expires, the token in the command lets
 a machine join and therefore read all data. It also identifies the cluster to the
-new member.`,
+new member.
+
+The command also has the settings that should be equal on all members, such as the
+quota and the backup destination, but no passwords or credentials.`,
 		Example: "kvorum join-token\nkvorum join-token --validity 10m",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -58,21 +63,20 @@ new member.`,
 				return err
 			}
 			expiry := time.Now().Add(validity)
-			command, ifLoopback := local.JoinCommand, loopbackAdvice
+			j := local.Join{Address: hosts(member.PeerURLs), Token: a.NewJoinToken(expiry).String(), Replica: replica}
+			if !rejoin {
+				j.Settings = settingsOf(c, a, member.PeerURLs)
+			}
+			command, ifLoopback := j.Command(), loopbackAdvice
 			if rejoin {
-				command, ifLoopback = local.RejoinTokenCommand, loopbackRejoinAdvice
+				command, ifLoopback = j.RejoinCommand(), loopbackRejoinAdvice
 				fmt.Fprintln(c.ErrOrStderr(), "Stop the server of the member that must rejoin. Run this on its "+
 					"machine, with the --name or --data-dir\nof that server if it has one, and start it as before:")
 			} else if local.Packaged() {
-				command = local.PackagedJoinCommand
+				command = j.PackagedCommand()
 				fmt.Fprintln(c.ErrOrStderr(), "Install the package on the next machine, and run this as root:")
 			}
-			if replica {
-				command = local.ForReplica(command)
-			}
-			join, token := hosts(member.PeerURLs), a.NewJoinToken(expiry).String()
-			command = fmt.Sprintf(command, join, token)
-			cli.SetResult(c, cli.Object{"command": command, "join": join, "token": token, "expires": expiry})
+			cli.SetResult(c, cli.Object{"command": command, "join": j.Address, "token": j.Token, "expires": expiry})
 			fmt.Fprintln(c.OutOrStdout(), cli.Secret(c, command))
 			if dir := filepath.Dir(filepath.Dir(a.File())); rejoin && !local.Packaged() && !slices.Contains(local.DataDirs(), dir) {
 				fmt.Fprintf(c.ErrOrStderr(), "This member has its own --data-dir, %s. If that one has too, append the flag with its directory.\n", dir)
@@ -90,6 +94,21 @@ new member.`,
 	c.Flags().BoolVar(&replica, "replica", false, "print the command that adds a read replica")
 	c.MarkFlagsMutuallyExclusive("rejoin", "replica")
 	return c
+}
+
+// settingsOf returns the settings that a new member should share with the one at peerURLs, and warns of those that it
+// cannot return.
+func settingsOf(c *cobra.Command, a *certificate.Authority, peerURLs []string) []equalsettings.Setting {
+	values, err := bootstrap.EnrollOptions{Join: peerURLs}.EqualSettings(c.Context(), a)
+	all, warning := equalsettings.Select(values)
+	if err != nil {
+		warning = fmt.Sprintf("The command lacks the quota, the backups and other settings of this member, which is "+
+			"stopped or runs an earlier version (%v).", err)
+	}
+	if warning != "" {
+		c.PrintErrln("Warning:", warning)
+	}
+	return all
 }
 
 const loopbackRejoinAdvice = "This member has a loopback address, so the command works only on this machine."

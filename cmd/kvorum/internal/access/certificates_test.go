@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -83,7 +82,7 @@ func TestMemberWithoutCA_OnlyJoinTokenAdvisesJoining(t *testing.T) {
 // Where the packages are installed, the printed command configures the service and starts it.
 func TestJoinCommand_ConfiguresThePackage(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "etcd.conf")
-	script := "hostname() { echo m2; }; systemctl() { echo \"$@\"; }\n" + fmt.Sprintf(local.PackagedJoinCommand, "[fd00::1]:2380", "kvj1_x")
+	script := "hostname() { echo m2; }; systemctl() { echo \"$@\"; }\n" + local.Join{Address: "[fd00::1]:2380", Token: "kvj1_x"}.PackagedCommand()
 	out, err := exec.Command("sh", "-c", strings.ReplaceAll(script, "/etc/etcd/etcd.conf", file)).CombinedOutput()
 	if err != nil || string(out) != "enable kvorum\nrestart kvorum\n" {
 		t.Errorf("it runs %q, %v", out, err)
@@ -95,10 +94,11 @@ func TestJoinCommand_ConfiguresThePackage(t *testing.T) {
 }
 
 func TestJoinCommand_AddsAReplica(t *testing.T) {
-	for command, want := range map[string]string{
-		local.JoinCommand: " --replica --join %s ", local.PackagedJoinCommand: " KVORUM_REPLICA=true ",
+	j := local.Join{Address: "m1:2380", Replica: true}
+	for got, want := range map[string]string{
+		j.Command(): " --replica --join m1:2380 ", j.PackagedCommand(): " KVORUM_REPLICA=true ",
 	} {
-		if got := local.ForReplica(command); strings.Count(got, want) != 1 {
+		if strings.Count(got, want) != 1 {
 			t.Errorf("%s does not contain %q", got, want)
 		}
 	}

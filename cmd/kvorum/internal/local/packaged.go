@@ -3,10 +3,12 @@ package local
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/format/equalsettings"
 )
 
 // Paths of a package installation, where systemd runs the server as its own user. A server that root started from a
@@ -40,18 +42,18 @@ func isEnabled(unit string) bool {
 	return err == nil
 }
 
-func serviceEnv(file string, env []string) []string {
-	all := []string{"ETCD_DATA_DIR=" + packagedDataDir}
+// unitDataDir returns the data directory that the enabled unit sets.
+func unitDataDir() string {
 	if isEnabled("kvorum-witness.service") && !isEnabled("kvorum.service") {
-		all = []string{"ETCD_DATA_DIR=" + packagedWitnessDir}
+		return packagedWitnessDir
 	}
-	all = append(all, "STATE_DIRECTORY="+filepath.Dir(packagedDataDir))
-	if text, err := os.ReadFile(file); err == nil {
-		if variables, ok, err := config.ParseVariables(file, text); ok && err == nil {
-			all = append(all, variables.Env...)
-		}
-	}
-	return append(all, env...) // the last definition of a variable wins
+	return packagedDataDir
+}
+
+func serviceEnv(file string, env []string) []string {
+	fromUnit := []string{"ETCD_DATA_DIR=" + unitDataDir(), "STATE_DIRECTORY=" + filepath.Dir(packagedDataDir)}
+	fromFile, _ := readVariables(file)            // a command may run as a user that cannot read it
+	return slices.Concat(fromUnit, fromFile, env) // the last definition of a variable wins
 }
 
 // ServerSettings returns the settings of the server with a name on this machine, or of the only one if it is empty.
@@ -85,16 +87,42 @@ func UseServiceBackups() {
 	}
 }
 
-// Formats of the commands that join-token prints. Their arguments are a member's address and the token.
-const (
-	JoinCommand         = `kvorum server --name "$(hostname)" --join %s --join-token %s`
-	PackagedJoinCommand = `printf '%%s\n' "ETCD_NAME=$(hostname)" "KVORUM_JOIN=%s" "KVORUM_JOIN_TOKEN=%s" >>/etc/etcd/etcd.conf && systemctl enable kvorum && systemctl restart kvorum`
-)
+// A Join is what a new member needs.
+type Join struct {
+	Address, Token string
+	Replica        bool
+	Settings       []equalsettings.Setting
+}
 
-// ForReplica returns the variant of JoinCommand or PackagedJoinCommand that adds a read replica.
-func ForReplica(command string) string {
-	command = strings.Replace(command, " --join ", " --replica --join ", 1)
-	return strings.Replace(command, ` "KVORUM_JOIN=`, ` KVORUM_REPLICA=true "KVORUM_JOIN=`, 1)
+// Command returns the command that starts the member. Scripts expect the token at its end.
+func (j Join) Command() string {
+	words := []string{`kvorum server --name "$(hostname)"`}
+	if j.Replica {
+		words = append(words, "--replica")
+	}
+	for _, s := range equalsettings.Changed(j.Settings) {
+		words = append(words, s.Flag())
+	}
+	return strings.Join(append(words, "--join", j.Address, "--join-token", j.Token), " ")
+}
+
+// PackagedCommand is Command for a machine with the packages.
+func (j Join) PackagedCommand() string {
+	words := []string{`printf '%s\n' "ETCD_NAME=$(hostname)"`}
+	if j.Replica {
+		words = append(words, "KVORUM_REPLICA=true")
+	}
+	words = append(words, `"KVORUM_JOIN=`+j.Address+`"`, `"KVORUM_JOIN_TOKEN=`+j.Token+`"`)
+	// A new installation enables compaction, so these two are needed even with their defaults.
+	for _, s := range equalsettings.Changed(j.Settings, "auto-compaction-retention", "auto-compaction-when-full") {
+		words = append(words, shell.Quote(s.Variable()))
+	}
+	return strings.Join(words, " ") + " >>" + packagedConfig + " && systemctl enable kvorum && systemctl restart kvorum"
+}
+
+// RejoinCommand returns the command for a member that has lost its data, but has its settings.
+func (j Join) RejoinCommand() string {
+	return "kvorum rejoin --join " + j.Address + " --join-token " + j.Token
 }
 
 // StartCommand returns how to start the server after its data were restored. flag is the --data-dir of that command.
@@ -113,6 +141,3 @@ func StartCommand(flag, dataDir string) string {
 	}
 	return "kvorum server"
 }
-
-// RejoinTokenCommand is what "join-token --rejoin" prints, with the address of a member and the token.
-const RejoinTokenCommand = `kvorum rejoin --join %s --join-token %s`

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"sync"
 	"syscall"
 	"time"
 
@@ -18,9 +19,11 @@ import (
 	"golang.org/x/term"
 	"google.golang.org/grpc/grpclog"
 
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/signals"
 	"github.com/kvorum/kvorum/internal/cli"
@@ -81,7 +84,7 @@ func (p process) serve(args []string) int {
 	console := settings.Log.Format == "console" || (called != "etcd" && term.IsTerminal(int(os.Stderr.Fd())))
 	out, closeLogs, logErr := outputs(settings.Log)
 	if logErr != nil {
-		fmt.Fprintln(os.Stderr, logErr)
+		fmt.Fprintln(os.Stderr, host.ExplainSandbox(logErr))
 		return 1
 	}
 	defer closeLogs()
@@ -96,7 +99,7 @@ func (p process) serve(args []string) int {
 		}
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
+		fmt.Fprintln(os.Stderr, host.ExplainSandbox(err))
 		if usage := (*config.UsageError)(nil); errors.As(err, &usage) {
 			fmt.Fprintf(os.Stderr, "Run '%s --help' for all settings.\n", p.command)
 			return 2
@@ -115,9 +118,15 @@ func (p process) serve(args []string) int {
 
 	ctx, stop := signals.UntilStopped()
 	defer stop()
+	var parsing sync.Mutex // p.parse may have state
+	parse := func(env []string) (*config.Server, []config.Note, error) {
+		parsing.Lock()
+		defer parsing.Unlock()
+		return p.parse(args, env, called)
+	}
 	reload := reloader{
 		log: log, ready: make(chan struct{}), settings: make(chan *config.Server),
-		parse: func() (*config.Server, []config.Note, error) { return p.parse(args, os.Environ(), called) },
+		parse: func() (*config.Server, []config.Note, error) { return parse(os.Environ()) },
 	}
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // also under nohup, since it requests a reload
@@ -143,14 +152,32 @@ func (p process) serve(args []string) int {
 				p.ready()
 			}
 		},
-		Reloads: reload.settings, Level: level,
+		Reloads: reload.settings, Level: level, NextSettings: nextSettings(settings, parse),
 		Progress: func() { notifySystemd(fmt.Sprint("EXTEND_TIMEOUT_USEC=", startExtension.Microseconds())) },
 	})
 	if err != nil {
-		log.Error("server failed", "error", err)
+		log.Error("server failed", "error", host.ExplainSandbox(err))
 		return 1
 	}
 	return 0
+}
+
+// nextSettings returns server.Options.NextSettings, or nil if the configuration file can be read only once.
+func nextSettings(
+	first *config.Server, parse func(env []string) (*config.Server, []config.Note, error),
+) func() (*config.Server, error) {
+	if info, err := os.Stat(first.File()); first.File() != "" && (err != nil || !info.Mode().IsRegular()) {
+		return nil
+	}
+	environ := local.NextEnviron()
+	return func() (*config.Server, error) {
+		env, err := environ()
+		if err != nil {
+			return nil, err
+		}
+		next, _, err := parse(env)
+		return next, err
+	}
 }
 
 // startExtension is how long systemd waits for a starting server after each sign of progress.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/netaddr"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -71,6 +72,9 @@ func renameShared(env []string, s *config.Server) (renamed, names []string) {
 		name, value, _ := strings.Cut(pair, "=")
 		setsHost := name == "ETCD_HOST" && s.Host == ""
 		setsJoin := name == "ETCD_JOIN" && len(s.Join) == 0
+		if setsHost && netaddr.IsName(value) && !(s.IsSet("listen-peer-urls") && s.IsSet("listen-client-urls")) {
+			return env, nil // the variables of an application: version 0.1.0 accepts only an IP address
+		}
 		if value != "" && ((setsHost) || setsJoin) {
 			renamed[i], names = "KVORUM_"+strings.TrimPrefix(pair, "ETCD_"), append(names, name)
 		}
@@ -94,16 +98,8 @@ func meantForServer(ignoring, obeying *config.Server) bool {
 // listensElsewhere reports whether the variables add an address of this machine to the peer addresses.
 func listensElsewhere(ignoring, obeying *config.Server) bool {
 	return slices.ContainsFunc(obeying.ListenPeerURLs, func(u url.URL) bool {
-		return u.Port() != "" && !covers(ignoring.ListenPeerURLs, []string{u.String()}) && isLocal(u.Hostname())
+		return u.Port() != "" && !covers(ignoring.ListenPeerURLs, []string{u.String()}) && netaddr.IsLocal(u.Hostname())
 	})
-}
-
-func isLocal(host string) bool {
-	c, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
-	if err == nil {
-		c.Close()
-	}
-	return err == nil
 }
 
 // covers reports whether a server that listens on some URLs accepts connections to at least one of the others.

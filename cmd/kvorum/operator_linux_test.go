@@ -1,0 +1,52 @@
+//go:build process
+
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+// expect runs a command line, whose output and errors must contain a text.
+func (term terminal) expect(line, want string) {
+	term.t.Helper()
+	if out, _ := term.try("(" + line + ") 2>&1"); !strings.Contains(out, want) {
+		term.t.Errorf("%s: the output lacks %q:\n%s", line, want, out)
+	}
+}
+
+func TestSnapshotSave_WritesToPipes(t *testing.T) {
+	term := newTerminal(t)
+	term.run(`kvorum put a 1 && kvorum snapshot save file.db`)
+	term.run(`kvorum snapshot save - | cmp - file.db && test ! -e ./-`)
+	term.run(`ln -s /proc/self/fd/1 stdout && kvorum snapshot save stdout | cmp - file.db && test -L stdout`)
+	term.run(`kvorum snapshot save /dev/fd/3 3>descriptor.db && cmp descriptor.db file.db`)
+	term.run(`mkfifo pipe && { kvorum snapshot save pipe & } && timeout 60 cmp pipe file.db && wait $! && test -p pipe`)
+	term.run(`kvorum backup now && kvorum backup download - >downloaded.db && kvorum snapshot status downloaded.db`)
+	term.expect(`kvorum snapshot save - -w json`, "cannot have both")
+}
+
+func TestRestore_ReadsOneBackupFile(t *testing.T) {
+	term := newTerminal(t)
+	term.run(`kvorum put a 1 && kvorum backup now && cp "$(ls backups/*.db.zst | tail -1)" one.db.zst && gzip -k one.db.zst`)
+	term.expect(`kvorum snapshot status one.db.zst -w json`, `"revision":2,`)
+	term.expect(`kvorum snapshot restore one.db.zst --data-dir first`, "Restored one.db.zst")
+	term.expect(`kvorum restore one.db.zst --data-dir second`, "Restored revision 2,")
+	term.expect(`kvorum restore one.db.zst --data-dir second --revision 1`, "only one state")
+	term.expect(`kvorum restore one.db.zst.gz --data-dir second`, "compressed with gzip")
+}
+
+func TestRestore_WarnsOfANewCABeforeItWrites(t *testing.T) {
+	term := newTerminal(t)
+	term.run(`kvorum backup now`)
+	term.expect(`kvorum restore backups --data-dir new >out 2>&1; head -1 out`, "--authority-file")
+	term.expect(`kvorum restore backups --data-dir new --authority-file missing.pem`, "missing.pem")
+	term.expect(`kvorum restore backups --data-dir new --authority-file $DATA/tls/authority.pem >out 2>&1; head -1 out`, "Restored revision")
+	term.run(`kvorum restore backups --data-dir kept --authority-file $DATA/tls/authority.pem && cmp kept/tls/ca.crt $DATA/tls/ca.crt`)
+}
+
+func TestNewMember_GetsTheSettings(t *testing.T) {
+	term := newTerminal(t)
+	term.expect(`kvorum join-token --data-dir $DATA`, " --backup-to="+term.dir+"/backups --join ")
+	term.expect(`kvorum member add m2 --learner --peer-urls https://$FREE`, "\"existing\"\nKVORUM_BACKUP_TO=\""+term.dir+"/backups\"\n")
+}
