@@ -38,7 +38,7 @@ jobs:
         with:
           go-version-file: .go-version
           cache: false # the campaigns run as root, with another cache
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Run the campaign
@@ -61,7 +61,7 @@ jobs:
         with:
           go-version: stable
           cache: false # the tests run as root, with another cache
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Run the quick and full tiers

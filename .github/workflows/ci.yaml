@@ -24,7 +24,7 @@ jobs:
         with:
           go-version-file: .go-version
           cache: false # the checks run as root, with another cache
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Run all checks
