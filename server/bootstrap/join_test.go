@@ -27,16 +27,16 @@ func TestJoinRequest_Conflicts(t *testing.T) {
 		token   string
 		want    string // in the reason; empty: no conflict
 	}{
-		{"a new one", joinRequest{"c", []string{"http://c:2380"}, "", false, false}, members, "", ""},
-		{"one that was added and never ran", joinRequest{"b", []string{"http://10.0.0.2:2380", "http://b:2380"}, "", false, false}, members, "", ""},
-		{"one that has lost its directory", joinRequest{"a", []string{"http://10.0.0.1:2380"}, "", false, false}, members, "", "has run at http://10.0.0.1:2380 before"},
-		{"one with the name of another", joinRequest{"a", []string{"http://c:2380"}, "", false, false}, members, "", "the name a belongs to member a"},
-		{"one that listens for itself alone", joinRequest{"c", []string{"http://[::1]:2380"}, "", false, false}, members, "", "members on other machines cannot reach this member"},
-		{"all on one machine", joinRequest{"c", []string{"http://127.0.0.1:3380"}, "", false, false}, local, "", ""},
-		{"a first member that listens for itself alone", joinRequest{"c", []string{"http://c:2380"}, "", false, false}, local, "", "member a has the address http://localhost:2380"},
-		{"the same token", joinRequest{"c", []string{"http://c:2380"}, "x", false, false}, members, "x", ""},
-		{"no token in particular", joinRequest{"c", []string{"http://c:2380"}, "", false, false}, members, "x", ""},
-		{"another token", joinRequest{"c", []string{"http://c:2380"}, "y", false, false}, members, "x", "a different --initial-cluster-token"},
+		{"a new one", joinRequest{"c", []string{"http://c:2380"}, "", false, false, 0}, members, "", ""},
+		{"one that was added and never ran", joinRequest{"b", []string{"http://10.0.0.2:2380", "http://b:2380"}, "", false, false, 0}, members, "", ""},
+		{"one that has lost its directory", joinRequest{"a", []string{"http://10.0.0.1:2380"}, "", false, false, 0}, members, "", "has run at http://10.0.0.1:2380 before"},
+		{"one with the name of another", joinRequest{"a", []string{"http://c:2380"}, "", false, false, 0}, members, "", "the name a belongs to member a"},
+		{"one that listens for itself alone", joinRequest{"c", []string{"http://[::1]:2380"}, "", false, false, 0}, members, "", "members on other machines cannot reach this member"},
+		{"all on one machine", joinRequest{"c", []string{"http://127.0.0.1:3380"}, "", false, false, 0}, local, "", ""},
+		{"a first member that listens for itself alone", joinRequest{"c", []string{"http://c:2380"}, "", false, false, 0}, local, "", "member a has the address http://localhost:2380"},
+		{"the same token", joinRequest{"c", []string{"http://c:2380"}, "x", false, false, 0}, members, "x", ""},
+		{"no token in particular", joinRequest{"c", []string{"http://c:2380"}, "", false, false, 0}, members, "x", ""},
+		{"another token", joinRequest{"c", []string{"http://c:2380"}, "y", false, false, 0}, members, "x", "a different --initial-cluster-token"},
 	} {
 		got := tt.request.conflict(tt.members, tt.token)
 		if got == "" && tt.want != "" || !strings.Contains(got, tt.want) || got != "" && tt.want == "" {
@@ -106,4 +106,23 @@ type logLines func(string)
 func (l logLines) Write(line []byte) (int, error) {
 	l(string(line))
 	return len(line), nil
+}
+
+func TestJoinRequest_LacksSpace(t *testing.T) {
+	const used = 100
+	for _, tt := range []struct {
+		own, cluster int64
+		refused      bool
+	}{
+		{own: 50, cluster: 200, refused: true},
+		{own: 50, cluster: -1, refused: true},
+		{own: 150, cluster: 200},
+		{own: 100, cluster: 100}, // a full cluster replaces a member
+		{own: -1, cluster: 200},
+		{own: 0, cluster: 200}, // an earlier version
+	} {
+		if reason := (joinRequest{Quota: tt.own}).lacksSpace(used, tt.cluster); (reason != "") != tt.refused {
+			t.Errorf("%+v: %q", tt, reason)
+		}
+	}
 }

@@ -154,7 +154,7 @@ func whyUnreachable(ctx context.Context, a *cli.App, cfg clientv3.Config, m *hea
 func (d *diagnosis) addDiscrepancies(c *health.Cluster, found map[health.ID]discrepancy) {
 	for _, m := range c.Members {
 		switch one, name := found[m.ID], cmp.Or(m.Name, m.ID.String()); {
-		case one.runs && c.SaysMoved(): // another member may have its client URL now
+		case c.SaysMoved(): // the recorded client URLs are outdated too
 		case one.runs:
 			for i, f := range d.Findings {
 				if c.SaysDown(f.ID, f.Title, m.ID) {

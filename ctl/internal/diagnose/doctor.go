@@ -166,7 +166,8 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 				d.Findings = append(d.Findings, splitFinding)
 			}
 		}
-		if others.Wait(); several {
+		others.Wait()
+		if several {
 			d.Status = &clusters
 			d.Findings = slices.Insert(d.Findings, 0, severalClustersFinding)
 		}
