@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	connection "github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/internal/cluster"
@@ -39,7 +41,7 @@ func secureClient(t *testing.T, c *cluster.Cluster, url, caFile string, pair aut
 		t.Helper()
 		_, err := program.Get(within(t), "k")
 		must(t, err)
-		_, err = program.Enqueue(within(t), "q", []byte("job"), nil)
+		_, err = connection.Of(program.Etcd()).API.Do(within(t), apiclient.Request{Path: "queues"})
 		must(t, err)
 	}
 }

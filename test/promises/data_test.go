@@ -59,6 +59,7 @@ var versions = []struct {
 	{"b35861c", true, true}, // wal/history
 	{"1155288", true, true}, // etcd's layout, with links
 	{"57b1032", true, true}, // format 10
+	{"356df90", true, true}, // format 11
 }
 
 // TestData opens what each earlier version has stored, and compares the content with what that
