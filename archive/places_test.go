@@ -66,7 +66,7 @@ func saveAndRead(t *testing.T, location string) {
 	}
 }
 
-func TestBucket_RepeatsWhatABusyServerRefuses(t *testing.T) {
+func TestBucket_RetriesRequestsThatABusyServerRejects(t *testing.T) {
 	testenv.Parallel(t)
 	server := s3server.New(t)
 	refused := map[string]bool{}

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// bed is a server that hands other requests over to net/http.
-type bed struct {
+// testServer is a server that hands other requests over to net/http.
+type testServer struct {
 	*Server
 	addr string
 
@@ -24,9 +24,9 @@ type bed struct {
 	waits []*wait
 }
 
-func newBed(t *testing.T) *bed {
+func newTestServer(t *testing.T) *testServer {
 	t.Helper()
-	b := &bed{}
+	b := &testServer{}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -89,9 +89,9 @@ type replayed struct {
 
 func (r replayed) Read(p []byte) (int, error) { return r.Reader.Read(p) }
 
-func (b *bed) Takes(path string) bool { return strings.HasPrefix(path, "/k/") }
+func (b *testServer) Takes(path string) bool { return strings.HasPrefix(path, "/k/") }
 
-func (b *bed) Answer(_ context.Context, r *Request, out []byte) ([]byte, Wait) {
+func (b *testServer) Answer(_ context.Context, r *Request, out []byte) ([]byte, Wait) {
 	if r.Query == "wait" {
 		w := &wait{closed: make(chan struct{})}
 		b.mu.Lock()
@@ -103,7 +103,7 @@ func (b *bed) Answer(_ context.Context, r *Request, out []byte) ([]byte, Wait) {
 	return fmt.Appendf(out, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(text), text), nil
 }
 
-func (b *bed) wait(i int) *wait {
+func (b *testServer) wait(i int) *wait {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.waits[i]
@@ -158,7 +158,7 @@ type client struct {
 	in *bufio.Reader
 }
 
-func (b *bed) dial(t *testing.T) *client {
+func (b *testServer) dial(t *testing.T) *client {
 	t.Helper()
 	c, err := net.Dial("tcp", b.addr)
 	if err != nil {
@@ -203,7 +203,7 @@ func (c *client) want(text string) {
 }
 
 func TestServer_AnswersPlainRequests(t *testing.T) {
-	c := newBed(t).dial(t)
+	c := newTestServer(t).dial(t)
 	for i := range 3 {
 		c.send(request("PUT", fmt.Sprintf("/k/%d", i), "body"))
 		c.want(fmt.Sprintf("plain: PUT /k/%d body", i))
@@ -223,9 +223,9 @@ func TestServer_AnswersPlainRequests(t *testing.T) {
 }
 
 func TestServer_HandsOverOtherRequests(t *testing.T) {
-	b := newBed(t)
+	b := newTestServer(t)
 	for _, c := range []struct{ text, want string }{
-		{request("HEAD", "/other", ""), ""},
+		{request("HEAD", "/other", ""), "others: HEAD /other 0"},
 		{request("GET", "/other", ""), "others: GET /other 0"},
 		{request("PUT", "/k/a", strings.Repeat("x", requestBytesMax)), fmt.Sprintf("others: PUT /k/a %d", requestBytesMax)},
 		{"PUT /k/a HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n", "others: PUT /k/a 3"},
@@ -238,17 +238,21 @@ func TestServer_HandsOverOtherRequests(t *testing.T) {
 		conn.want("plain: GET /k/first ")
 		conn.send(request("GET", "/k/second", "") + c.text)
 		conn.want("plain: GET /k/second ")
-		if c.want == "" {
-			continue
+		if strings.HasPrefix(c.text, "HEAD") { // the response has only the length of its body
+			r, err := http.ReadResponse(conn.in, &http.Request{Method: http.MethodHead})
+			if err != nil || r.StatusCode != http.StatusOK || r.ContentLength != int64(len(c.want)) {
+				t.Fatalf("the response to HEAD is %+v: %v", r, err)
+			}
+		} else {
+			conn.want(c.want)
 		}
-		conn.want(c.want)
 		conn.send(request("GET", "/k/after", ""))
 		conn.want("others: GET /k/after 0")
 	}
 }
 
 func TestServer_LongPolls(t *testing.T) {
-	b := newBed(t)
+	b := newTestServer(t)
 	c := b.dial(t)
 	c.send(request("GET", "/k/a?wait", ""))
 	body := bufio.NewReader(c.head().Body)
@@ -271,7 +275,7 @@ func TestServer_LongPolls(t *testing.T) {
 		t.Error("the wait was not closed")
 	}
 
-	// With the request that waits in the same packet as the next.
+	// A long poll and the next request arrive in one packet.
 	c.send(request("GET", "/k/c?wait", "") + request("GET", "/k/d", ""))
 	body = bufio.NewReader(c.head().Body)
 	b.wait(1).add("four\n", true)
@@ -282,7 +286,7 @@ func TestServer_LongPolls(t *testing.T) {
 }
 
 func TestServer_ClientDisconnectsDuringLongPoll(t *testing.T) {
-	b := newBed(t)
+	b := newTestServer(t)
 	c := b.dial(t)
 	c.send(request("GET", "/k/a?wait", ""))
 	c.head()
@@ -303,7 +307,7 @@ func TestServer_SlowRequestsTimeOut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := New(Options{Handler: &bed{}})
+				s := New(Options{Handler: &testServer{}})
 				l := &given{conns: make(chan net.Conn), closed: make(chan struct{})}
 				go s.Serve(l)
 				defer s.Close()
@@ -325,7 +329,7 @@ func TestServer_SlowRequestsTimeOut(t *testing.T) {
 }
 
 func TestServer_Shutdown(t *testing.T) {
-	b := newBed(t)
+	b := newTestServer(t)
 	idle, waited, waits := b.dial(t), b.dial(t), b.dial(t)
 	idle.send(request("GET", "/k/a", ""))
 	idle.want("plain: GET /k/a ")
@@ -359,9 +363,9 @@ func TestServer_Shutdown(t *testing.T) {
 	}
 }
 
-// TestServer_ConcurrentClients has clients come, ask, wait and leave as they like.
+// TestServer_ConcurrentClients lets many clients connect, send requests and long polls, and disconnect at random.
 func TestServer_ConcurrentClients(t *testing.T) {
-	b := newBed(t)
+	b := newTestServer(t)
 	stop := make(chan struct{})
 	var teller sync.WaitGroup
 	teller.Go(func() {

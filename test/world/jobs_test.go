@@ -54,7 +54,7 @@ func (js *jobs) delivered(body string, id int64, done bool) {
 	j.done = j.done || done
 }
 
-// where returns the bodies of the jobs that no restore concerns, and for which a condition holds.
+// where returns the bodies of the jobs that satisfy a condition, except those that a restore may have removed.
 func (js *jobs) where(holds func(*job) bool) (bodies []string) {
 	js.mu.Lock()
 	defer js.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -58,9 +59,26 @@ func TestMemtable_GrowsOnlyWithManyFiles(t *testing.T) {
 }
 
 func TestFlush_NeverWaitsForDisabledCompactions(t *testing.T) {
-	w := tableWithFiles(t, Options{FS: vfs.NewMem(), NoCompactions: true}, 0)
-	for n := range uint64(70) { // Each flush overlaps all earlier ones. Pebble would stall after 64.
-		fill(t, w, n, n+1)
+	w, err := Open(Options{FS: vfs.NewMem(), Dir: t.TempDir(), SplitKey: []byte{History}, NoCompactions: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const flushes = 70 // Each overlaps all earlier ones. Pebble would stall after 64.
+	filled := make(chan struct{})
+	go func() {
+		defer close(filled)
+		for n := range uint64(flushes) {
+			fill(t, w, n, n+1)
+		}
+	}()
+	select {
+	case <-filled:
+	case <-time.After(time.Minute):
+		t.Fatal("a write waits for a compaction") // Close would wait for that write
+	}
+	defer w.Close()
+	if n := w.(*disk).db.Metrics().Levels[0].Sublevels; n != flushes {
+		t.Errorf("level 0 has %d sublevels, want one for each of the %d flushes", n, flushes)
 	}
 }
 
