@@ -46,8 +46,9 @@ var releases = []release{
 	{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true},
 	{"57b1032cb7be552c65c65bdfb4371f90a18f4a6c", 10, false},
 	{"659834e07408f63a7d54532bd365d0e87216e375", 10, false},
-	{"b4cde306013c99f4ca29cc6048eb2b61255bb0a3", 10, true},
+	{"b4cde306013c99f4ca29cc6048eb2b61255bb0a3", 10, false},
 	{"ac898e1e0ae9c0ff751eda83b3ae2e77133ad551", 10, true},
+	{"c899a815ed7fdd37ef327a0d2fd86f2f71d37326", 10, true},
 }
 
 // program returns the server of the release.
@@ -60,7 +61,7 @@ func (r release) program(t *testing.T) string {
 }
 
 // TestUpgrade_ServesClients replaces the servers of all members, one after the
-// other, by that of this tree, while clients write. Everything that the old servers
+// other, by that of this tree, while clients write and use a queue and a lock. Everything that the old servers
 // have stored remains. One member is killed, and one goes back to the old server in
 // between. It can also do so after the upgrade, unless the new servers have raised
 // the format: then the old server refuses the data.
@@ -147,6 +148,10 @@ func testUpgrade(t *testing.T, from release, old string) {
 			t.Fatal(err)
 		}
 	}
+	finishRecipes := func() {}
+	if from.format >= 10 { // earlier versions cannot repeat a request
+		finishRecipes = c.useQueueAndLock()
+	}
 	c.kill(c.members[1])
 	run(c.members[1], kvorum)
 	replace(c.members[0], old)
@@ -194,6 +199,7 @@ func testUpgrade(t *testing.T, from release, old string) {
 	c.await("a traced write", func() bool {
 		return slices.ContainsFunc(c.members, func(m *clusterMember) bool { return strings.Contains(m.output.String(), "spans are being dropped") })
 	})
+	finishRecipes()
 	stop()
 	writers.Wait()
 	c.wantEqual()

@@ -38,6 +38,10 @@ func TestReleases(t *testing.T) {
 				makeSamples(t, s)
 			}
 			concurrently(t, checks, func(t *testing.T, check string) {
+				s := s
+				if check == "go" {
+					s.source = program.ForExportData(t, s.source)
+				}
 				if check == "exceptions" {
 					runExceptions(t, s)
 				} else if produced := setOf(probes[check](t, s)); !t.Failed() {

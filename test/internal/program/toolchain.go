@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"testing"
 )
 
 // unrecordedGo is the tested Go of the commits without the file .go-version, which include all releases up to 0.7.0.
@@ -22,6 +23,24 @@ func UseGoOf(cmd *exec.Cmd, source string) {
 		cmd.Env = append(cmd.Environ(), "GOTOOLCHAIN="+toolchain)
 	}
 	cmd.Err = errors.Join(cmd.Err, err)
+}
+
+// ForExportData returns a path of a source in which Go writes export data that this test can read. That excludes a newer Go, so
+// the installed one then builds the source. A release requires only the Go in its go.mod.
+func ForExportData(t testing.TB, source string) string {
+	t.Helper()
+	toolchain, err := toolchainFor(source, runtime.Version())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if version.Compare(toolchain, runtime.Version()) <= 0 {
+		return source
+	}
+	link := filepath.Join(t.TempDir(), "source") // Go selects a toolchain only within the cache
+	if err := os.Symlink(source, link); err != nil {
+		t.Fatal(err)
+	}
+	return link
 }
 
 // toolchainFor returns the tested Go of a source, or "" if the installed one differs from that at most in its patch number. The
