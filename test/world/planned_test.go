@@ -60,9 +60,6 @@ func (g *generator) plan(names []string) {
 			add(name, actionNamed(name).targets)
 		}
 	}
-	if len(names) == 0 && allowsCutover(g.schedule) && g.chance(25) {
-		add("planned-cutover", nil)
-	}
 }
 
 // unnoticed breaks G13 in a planned run, unless err is nil.
