@@ -123,8 +123,9 @@ func (w wire) renewsAndAdmits() {
 // ordersJobs adds jobs to the queue q, and claims one (c724a620). The last response reports a quota (95cd41dd).
 func (w wire) ordersJobs(server *process.Server) {
 	const put = "/kvorum.queue.Queues/Put"
-	job := func(key message) message { // with the body "hi", 5 attempts, and a key that lasts ten minutes
-		return "\x12\x01q\x1a\x10\x0a\x02hi\x18\x05\x2a\x01" + key + "\x30\x80\xe0\xa5\x96\xbb\x11"
+	job := func(key message) message { // with the body "hi", 5 attempts, a length of 100, a key that lasts ten minutes, and a digest
+		return "\x12\x01q\x1a\x12\x0a\x02hi\x18\x05\x20\x64\x2a\x01" + key + "\x30\x80\xe0\xa5\x96\xbb\x11" +
+			"\x22\x20" + message(strings.Repeat(string(key), 32))
 	}
 	w.want("the response to a job", w.call(put, job("a")), "\x08\x01")
 	w.want("the response to its duplicate", w.call(put, job("a")), "\x08\x01\x10\x01")
