@@ -65,8 +65,8 @@ func TestKeys_AreReadOnlyAtAFollower(t *testing.T) {
 		source.Want("PUT kv?key=k", "copied", 200, "")
 		follower := c.StartStandby().User()
 		follower.Await("GET kv?key=k", "copied")
-		follower.Want("PUT kv?key=k", "x", 400, "follow")
-		follower.Want("DELETE kv?key=k", "", 400, "follow")
+		follower.Want("PUT kv?key=k", "x", 503, "follow")
+		follower.Want("DELETE kv?key=k", "", 503, "follow")
 	})
 }
 
