@@ -105,7 +105,7 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 		return nil
 	}
 	err := send(ctx, w.Conn, byGRPC, byHTTP)
-	id.isRepetition = failover.Transient(err)
+	id.isRepetition = failover.Transient(err) || (err != nil && ctx.Err() != nil)
 	return j, err
 }
 

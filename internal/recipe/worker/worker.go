@@ -27,6 +27,9 @@ import (
 // pollTime is how long a take waits for a job.
 const pollTime = 10 * time.Second
 
+// settleTime is how long a take without a result may delay the worker's stop.
+const settleTime = time.Second
+
 // ConcurrencyMax limits Worker.Concurrency.
 const ConcurrencyMax = 1000
 
@@ -100,6 +103,20 @@ func (w *Worker) loop(ctx context.Context) error {
 		default:
 			w.recovered()
 		}
+	}
+	return w.settle(ctx, &id)
+}
+
+// settle repeats a take that has no result when the worker stops. Its response may have been on the way, and the job would then lose an
+// attempt without having started. Execute reports such a job as interrupted.
+func (w *Worker) settle(stopped context.Context, id *takeID) error {
+	if !id.isRepetition {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(stopped), settleTime)
+	defer cancel()
+	if j, _ := w.take(ctx, id, 0); j != nil { // after an error, the claim expires
+		return w.process(stopped, j)
 	}
 	return nil
 }
