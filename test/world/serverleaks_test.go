@@ -124,7 +124,7 @@ func (m *machine) metrics(timeout time.Duration) (map[string]int, error) {
 var watchersOf = map[string]int{
 	"internal/connect/view.(*follower).run":    1,
 	"internal/connect/view.firstEvent":         1,
-	"internal/recipe/queue.(*queue).takeRound": 3,
+	"internal/recipe/queue.(*queue).turnRound": 3,
 	"test/world.grpcProtocol.watch":            1,
 }
 
