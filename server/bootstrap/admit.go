@@ -68,7 +68,7 @@ func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *status
 	if reason := request.conflict(members, explicit(o.Token)); reason != "" {
 		return none, &statusError{http.StatusConflict, reason}
 	}
-	if o.Space != nil && path != witnessPath {
+	if o.Space != nil && path == memberPath { // the quota of a replica stops only its own writes
 		if reason := request.lacksSpace(o.Space()); reason != "" {
 			return none, &statusError{http.StatusConflict, reason}
 		}
