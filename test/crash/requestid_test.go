@@ -211,7 +211,7 @@ func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {
 	must(c.c.AlarmDisarm(t.Context(), &clientv3.AlarmMember{}))
 	c.wantEqual()
 
-	must(c.c.Compact(t.Context(), 9))
+	must(c.c.Compact(t.Context(), 8))
 	previous.want(c, hosts[3], fault.ResponseGone.Text)
 	tooEarly.want(c, hosts[3], "412 ")
 	lostSwap.want(c, hosts[3], "an earlier attempt of this transaction changed nothing")

@@ -112,6 +112,7 @@ func newReader(t *testing.T, shell string) *reader {
 	r.here = strings.NewReplacer(
 		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
 		"10.0.0.1:2380", port.Free(t), "10.0.0.2:2380", port.Free(t),
+		"/var/lib/kvorum/default/tls/", data+"/tls/",
 		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
 		"10 minutes ago", "3", "/shop/ --at 2", "/shop/ --at 3", "4711", "2", "sleep 5", "true")
 	return r
