@@ -37,14 +37,16 @@ func listVisible(ctx context.Context, host, caller coord.Store, user string, lim
 	if !coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return l, err
 	}
-	if granted, ok := grantedRanges(ctx, caller, user); ok {
+	granted, areKnown := grantedRanges(ctx, caller, user)
+	if len(granted) == 0 {
+		if _, hostErr := List(ctx, host, 0); coord.Denied(hostErr) { // a proxy whose own user may not read them either
+			return l, err
+		}
+	}
+	if areKnown {
 		return listOf(ctx, caller, names(ctx, caller, granted...), limit)
 	}
-	l, hostErr := listOf(ctx, caller, names(ctx, host, kv.Prefix(Prefix)), limit)
-	if coord.Denied(hostErr) { // a proxy whose own user may not read them either
-		return l, err
-	}
-	return l, hostErr
+	return listOf(ctx, caller, names(ctx, host, kv.Prefix(Prefix)), limit)
 }
 
 // listOf returns up to limit of some queues, and skips those that the store's user may not read.
