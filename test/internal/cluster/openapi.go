@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -68,7 +69,7 @@ func checkDescribed(t testing.TB, request string, r Response) {
 		return // there is no such route
 	}
 	described := below(responses, strconv.Itoa(r.Status))
-	if described == nil && (r.Status == 400 || r.Status == 401 || r.Status == 403) {
+	if described == nil && slices.Contains([]int{400, 401, 403, 503, 504}, r.Status) { // the statuses that the default names
 		described = below(responses, "default")
 	}
 	if described == nil {
