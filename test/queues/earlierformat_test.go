@@ -24,3 +24,14 @@ func TestEnqueue_InAnEarlierFormatRejectsALateAttemptAfterACompaction(t *testing
 	u.Run("compaction " + u.Revision())
 	keyed.Want(request, "", 503, fault.AttemptTooOld.Text[:40])
 }
+
+// Below format 11, hosts of all versions must derive the same marker from a job, or they reject each other's repetitions.
+func TestEnqueue_InAnEarlierFormatWritesTheMarkerOfAllVersions(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Members: 3, LastRelease: 1})
+	u, earlier := c.Members[0].User(), c.Members[2].User()
+	u.With("Idempotency-Key", "job").Want("POST queues/mail", "text", 201, `{"id":1,`)
+	u.Want("GET kv?key=/kvorum/queues/mail/ids/", "", 200, "38ad6b9415686b36285222bd9643f28e")
+	earlier.With("Idempotency-Key", "job").Want("POST queues/mail", "text", 200, `{"id":1,"duplicate":true}`)
+}
