@@ -87,7 +87,7 @@ type conversion struct {
 	source *source
 	read   Options // how source is read
 
-	// holdsFormat is set if a swapped member holds the data format, or could not read the newest one.
+	// holdsFormat is set if a swapped member holds the data format, or could not read takeoverFormat.
 	holdsFormat bool
 
 	phase      currentPhase
