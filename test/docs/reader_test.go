@@ -113,6 +113,7 @@ func newReader(t *testing.T, shell string) *reader {
 		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
 		"10.0.0.1:2380", port.Free(t), "10.0.0.2:2380", port.Free(t),
 		"/var/lib/kvorum/default/tls/", data+"/tls/",
+		"--authority-file authority.pem", "--authority-file authority.pem --data-dir restored", // no server starts with that data
 		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
 		"10 minutes ago", "3", "/shop/ --at 2", "/shop/ --at 3", "4711", "2", "sleep 5", "true")
 	return r
