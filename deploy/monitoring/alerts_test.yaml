@@ -76,7 +76,7 @@ tests:
             exp_annotations:
               summary: The cluster kvorum has no quorum or no leader
               description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
-              findings: no-quorum no-leader no-response waiting-for-member waiting-for-data
+              findings: no-quorum no-leader no-response waiting-for-member waiting-for-data addresses-changed
               runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#members-and-quorum
 
   - name: all members run without a leader, and have elected many
