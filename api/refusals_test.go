@@ -16,7 +16,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/health/grpc_health_v1"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -593,14 +592,14 @@ func TestDowngrade_LowersTheVersionThatClientsSee(t *testing.T) {
 
 func TestHealthService(t *testing.T) {
 	m := newMember(t, Options{})
-	health := grpc_health_v1.NewHealthClient(m.conn)
+	health := healthpb.NewHealthClient(m.conn)
 	ctx, cancel := context.WithCancel(t.Context())
-	stream, err := health.Watch(ctx, &grpc_health_v1.HealthCheckRequest{})
+	stream, err := health.Watch(ctx, &healthpb.HealthCheckRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	now, err := stream.Recv()
-	if err != nil || now.Status != grpc_health_v1.HealthCheckResponse_SERVING {
+	if err != nil || now.Status != healthpb.HealthCheckResponse_SERVING {
 		t.Errorf("%v %v", now, err)
 	}
 	cancel()

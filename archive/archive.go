@@ -116,6 +116,7 @@ func Open(o Options) (*Archive, error) {
 		a.checked = map[string]bool{}
 	}
 	if len(o.Recipients) > 0 {
+		//lint:ignore SA1019 Users have X25519 recipients, which must keep working.
 		if a.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(o.Recipients, "\n"))); err != nil {
 			return nil, fmt.Errorf("public keys for backups: %w", err)
 		}

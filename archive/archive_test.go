@@ -88,6 +88,7 @@ func TestArchive_ReturnsWhatWasSaved(t *testing.T) {
 
 // plainAndEncrypted runs a test in each store, without and with encryption.
 func plainAndEncrypted(t *testing.T, test func(*testing.T, Options)) {
+	//lint:ignore SA1019 Users have X25519 keys.
 	key, err := age.GenerateX25519Identity()
 	must(t, err)
 	keyFile := filepath.Join(t.TempDir(), "key.txt")

@@ -156,6 +156,7 @@ func TestSavePieces_NamesDependOnThePublicKeys(t *testing.T) {
 	}
 	var keys []string
 	for range 2 {
+		//lint:ignore SA1019 Users have X25519 keys.
 		key, err := age.GenerateX25519Identity()
 		must(t, err)
 		keys = append(keys, key.Recipient().String())

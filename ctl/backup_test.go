@@ -109,6 +109,7 @@ func checkChecksumWarning(t *testing.T, file string) {
 }
 
 func TestBackupNow_RespectsTheDestination(t *testing.T) {
+	//lint:ignore SA1019 Users have X25519 keys.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ func (c *compressor) frame(chunk []byte) (frameType, []byte) {
 	if c.buf == nil {
 		c.buf = make([]byte, s2.MaxEncodedLen(chunkBytes))
 	}
+	//lint:ignore SA1019 S2 is part of the peer protocol.
 	compressed := s2.Encode(c.buf, chunk)
 	if len(compressed) > len(chunk)-len(chunk)/16 { // Encrypted values, for example: spare the receiver a useless pass.
 		return frameChunk, chunk

@@ -77,6 +77,7 @@ func TestSnapshot_HasFilesOnlyIfAccepted(t *testing.T) {
 }
 
 func TestDecompressor_RejectsOversizedChunks(t *testing.T) {
+	//lint:ignore SA1019 S2 is part of the peer protocol.
 	for _, payload := range [][]byte{s2.Encode(nil, make([]byte, chunkBytes+1)), binary.AppendUvarint(nil, 1<<32-1)} {
 		if _, err := new(decompressor).chunk(payload); !errors.Is(err, errFrame) {
 			t.Errorf("a payload of %d bytes: %v", len(payload), err)
@@ -87,6 +88,7 @@ func TestDecompressor_RejectsOversizedChunks(t *testing.T) {
 func FuzzChunk(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(bytes.Repeat([]byte("chunk"), 100))
+	//lint:ignore SA1019 S2 is part of the peer protocol.
 	f.Add(s2.Encode(nil, make([]byte, chunkBytes)))
 	var c compressor
 	var d decompressor

@@ -44,6 +44,7 @@ func compressed(content []byte) []byte {
 }
 
 func TestOpen_ReadsOwnFilesAndNamesOthers(t *testing.T) {
+	//lint:ignore SA1019 Users have X25519 keys.
 	dir, key, plain := t.TempDir(), must(age.GenerateX25519Identity()), database(etcdfile.KeyBucket)
 	keyFile := filepath.Join(t.TempDir(), "key.txt")
 	must(0, os.WriteFile(keyFile, []byte(key.String()), 0o600))
