@@ -52,7 +52,8 @@ function SetStages({ folder, own, reload, close }) {
     <Ask title={`Stages of ${folder}`} action={stages ? 'Save stages' : 'Remove stages'} {...{ write, close }} wide>
       <p>
         {stages
-          ? 'The console and kvorum apply roll out each change in these stages. Rollbacks stay immediate, and so do other commands, such as put.'
+          ? 'The console and kvorum apply roll out each change in these stages. ' +
+            'Rollbacks stay immediate, and so do other commands, such as put.'
           : 'Without stages, a change reaches all machines at once, unless its author chooses some.'}
       </p>
       <StagePicker {...{ staging, forecast }} set={change => setStaging({ ...staging, ...change })} />

@@ -9,7 +9,11 @@ import { link } from '../route.js';
 import { api, useResult } from '../server.js';
 
 /** @typedef {{ folder: string, permitted: boolean, staged?: boolean, error?: Error }} Owner */
-/** @typedef {{ folder: string, abandoned: boolean, current: number, rollout?: number, failed: number, staged?: boolean }} Listed */
+/**
+ * @typedef {{
+ *   folder: string, abandoned: boolean, current: number, rollout?: number, failed: number, staged?: boolean
+ * }} Listed
+ */
 
 const RETRY_MS = 2000;
 

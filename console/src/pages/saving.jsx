@@ -60,12 +60,12 @@ export function usePlanSaving(request, plan) {
 }
 
 /**
- * A Save is not ready while the folder or its stages are unknown, because the change would then reach all machines at once.
- * The stages begin as the folder's own, or else as those of its last rollout.
+ * A Save is not ready while the folder or its stages are unknown, because the change would then reach all machines at
+ * once. The stages begin as the folder's own, or else as those of its last rollout.
  * @param {string} key one of the change
  * @param {Record<string, any>} change the body of the release, which must keep its identity
- * @param {{ isFinal?: boolean, suits?: (owner: Owner) => boolean, staged?: string[] }} options suits decides whether the change is
- *   a release, and staged has the folders with stages that it reaches
+ * @param {{ isFinal?: boolean, suits?: (owner: Owner) => boolean, staged?: string[] }} options suits decides whether
+ *   the change is a release, and staged has the folders with stages that it reaches
  */
 function useRelease(key, change, { isFinal = true, suits = () => true, staged = [] }) {
   const [message, setMessage] = useState('');

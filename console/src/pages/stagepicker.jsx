@@ -151,7 +151,11 @@ function withAnother(choices) {
   return choices.toSpliced(all, 0, { kind: 'percent', value, time: DEFAULT_TIME });
 }
 
-/** @param {{ key?: number, number: number, choice: Choice, course?: StageCourse, change: (next?: Choice) => void }} props */
+/**
+ * @param {{
+ *   key?: number, number: number, choice: Choice, course?: StageCourse, change: (next?: Choice) => void
+ * }} props
+ */
 function StageChoice({ number, choice, course, change }) {
   const isNumber = ['count', 'percent'].includes(choice.kind);
   const remove = (
