@@ -218,6 +218,8 @@ paths:
         "412":
           description: The token does not hold the lock, or a condition is false.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /findings:
     get:
@@ -468,6 +470,8 @@ paths:
         "410":
           description: The place in line was lost.
           content: {application/json: {schema: {$ref: '#/components/schemas/LockConflict'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         "429":
           description: The limit lock-waiters or a quota is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/LockConflict'}}}
@@ -727,6 +731,8 @@ paths:
         "410":
           description: The claim has expired or ended.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /queues/{name}/claims/{receipt}/release:
     post:
@@ -748,6 +754,8 @@ paths:
         "410":
           description: The claim has expired or ended.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /queues/{name}/dead:
     delete:
@@ -870,6 +878,8 @@ paths:
           content: {application/octet-stream: {schema: {type: string, format: binary}}}
         "204":
           description: No job is waiting.
+        "413":
+          $ref: '#/components/responses/TooLarge'
         "429":
           description: A quota is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -1284,11 +1294,11 @@ paths:
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with all these tags.}
       responses:
         "200":
-          description: The response for format=json.
+          description: The list in the requested format. For prometheus, it is an array of target groups.
           headers:
             Kvorum-Revision: {schema: {type: integer, format: int64}, description: The value of since for the next request.}
             Kvorum-Stale: {schema: {type: integer, format: int64}, description: 'The age of a stale list, in seconds.'}
-          content: {application/json: {schema: {$ref: '#/components/schemas/ServicesSummaryList'}}}
+          content: {application/json: {schema: {oneOf: [{$ref: '#/components/schemas/ServicesSummaryList'}, {type: array, items: {$ref: '#/components/schemas/ServicesTargetGroup'}}]}}}
         "429":
           description: The limit polled-ranges is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -1309,11 +1319,11 @@ paths:
         - {name: all, in: query, schema: {type: boolean}, description: Include instances that get no traffic.}
       responses:
         "200":
-          description: The response for format=json.
+          description: The list in the requested format. For prometheus, it is an array of target groups.
           headers:
             Kvorum-Revision: {schema: {type: integer, format: int64}, description: The value of since for the next request.}
             Kvorum-Stale: {schema: {type: integer, format: int64}, description: 'The age of a stale list, in seconds.'}
-          content: {application/json: {schema: {$ref: '#/components/schemas/ServicesInstanceList'}}}
+          content: {application/json: {schema: {oneOf: [{$ref: '#/components/schemas/ServicesInstanceList'}, {type: array, items: {$ref: '#/components/schemas/ServicesTargetGroup'}}]}}, text/plain: {schema: {type: string}}}
         "429":
           description: The limit polled-ranges is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -1361,6 +1371,8 @@ paths:
         "409":
           description: Another program has written the key.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /services/{name}/{id}/drain:
     delete:
@@ -1399,6 +1411,8 @@ paths:
         "409":
           description: Another program has written the key.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /session:
     delete:
@@ -1540,6 +1554,9 @@ components:
   responses:
     Error:
       description: A bad parameter (400), no login (401), no permission (403), or an outage (503, 504).
+      content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+    TooLarge:
+      description: The body is too large.
       content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
   schemas:
     Backup:
@@ -2384,6 +2401,12 @@ components:
         revision: {type: integer, format: int64}
         services: {type: array, items: {$ref: '#/components/schemas/ServicesSummary'}}
         stale: {type: boolean}
+    ServicesTargetGroup:
+      type: object
+      required: [targets, labels]
+      properties:
+        labels: {type: object, additionalProperties: {type: string}, description: '__meta_kvorum_service, _id, _status, _tags and _meta_KEY.'}
+        targets: {type: array, items: {type: string}, description: The address of one instance.}
     Session:
       type: object
       required: [auth, user, roles, console]

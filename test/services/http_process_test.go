@@ -27,7 +27,7 @@ func TestHTTP_InstanceLifecycle(t *testing.T) {
 			200, `"passing"`)
 		resolves(n, "web", "NOERROR 10.0.0.1 10.0.0.2")
 		n.Want("GET services/web?format=text&tag=us", "", 200, "10.0.0.2:80\n")
-		n.Want("GET /api/v1/services?format=prometheus", "", 200, `"__meta_kvorum_meta_v":"2"`)
+		n.Want("GET services?format=prometheus", "", 200, `"__meta_kvorum_meta_v":"2"`)
 		n.Want("GET /v1/catalog/services", "", 200, `{"web":["eu","us"]}`)
 		n.Want("GET /v1/health/service/web?passing&tag=eu", "", 200, `"Address":"10.0.0.1"`)
 
@@ -103,7 +103,7 @@ func TestHTTP_RejectsBadRequests(t *testing.T) {
 		n.Want("PUT services/Web/n1", "", 400, `"field":"name"`)
 		n.Want("PUT services/web/a%2Fb", "", 400, `"field":"id"`)
 		n.Want("PUT services/web/n1", "address=10.0.0.1:80", 400, "unknown")
-		n.Want("PUT /api/v1/services/web/n1", "note="+strings.Repeat("x", 100_000), 413, "larger")
+		n.Want("PUT services/web/n1", "note="+strings.Repeat("x", 100_000), 413, "larger")
 		n.Want("POST services/web/n1", "", 405, "PUT, DELETE")
 		n.Want("PUT services/web/none/drain", "", 404, "no instance")
 		n.Want("GET /v1/health/service/web?filter=x", "", 400, "filter")

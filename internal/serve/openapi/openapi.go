@@ -97,10 +97,13 @@ func describe(routes []coord.Route) []byte {
 				"token":    object{"type": "apiKey", "in": "header", "name": "Authorization"},
 				"password": object{"type": "http", "scheme": "basic"},
 			},
-			"responses": object{"Error": response{
-				Description: "A bad parameter (400), no login (401), no permission (403), or an outage (503, 504).",
-				Content:     contentOf(types, coord.ErrorBody{}),
-			}},
+			"responses": object{
+				"Error": response{
+					Description: "A bad parameter (400), no login (401), no permission (403), or an outage (503, 504).",
+					Content:     contentOf(types, coord.ErrorBody{}),
+				},
+				"TooLarge": response{Description: "The body is too large.", Content: contentOf(types, coord.ErrorBody{})},
+			},
 			"schemas": types.named,
 		},
 	}
@@ -141,6 +144,9 @@ func operationOf(types *schemas, r *coord.Route) operation {
 	if r.Body != nil && r.Body.Type != nil {
 		o.RequestBody = object{"content": contentOf(types, r.Body.Type)}
 	}
+	if readsWholeBody(r) {
+		o.Responses[strconv.Itoa(http.StatusRequestEntityTooLarge)] = object{"$ref": "#/components/responses/TooLarge"}
+	}
 	statuses := map[int]string{http.StatusOK: ""}
 	if r.Returns == nil {
 		statuses = map[int]string{http.StatusNoContent: ""}
@@ -150,6 +156,16 @@ func operationOf(types *schemas, r *coord.Route) operation {
 		o.Responses[strconv.Itoa(status)] = responseOf(types, r, status, cmp.Or(meaning, "Success."))
 	}
 	return o
+}
+
+// readsWholeBody reports whether clients send a route a body that it rejects with status 413 if that is too large: either
+// parameters or any bytes.
+func readsWholeBody(r *coord.Route) bool {
+	if r.Body == nil {
+		return (r.Method() == http.MethodPut || r.Method() == http.MethodPost) && len(r.QueryParameters()) > 0
+	}
+	_, isRaw := r.Body.Type.([]byte)
+	return isRaw
 }
 
 func responseOf(types *schemas, r *coord.Route, status int, meaning string) response {
@@ -172,13 +188,30 @@ func responseOf(types *schemas, r *coord.Route, status int, meaning string) resp
 
 // contentOf describes a body that has the type of a value.
 func contentOf(types *schemas, value any) object {
-	switch value.(type) {
+	switch value := value.(type) {
+	case []any:
+		return alternativesOf(types, value)
 	case []byte:
 		return object{"application/octet-stream": object{"schema": &schema{Type: "string", Format: "binary"}}}
 	case description:
 		return object{contentType: object{"schema": &schema{Type: "string"}}}
 	}
 	return object{"application/json": object{"schema": types.of(reflect.TypeOf(value))}}
+}
+
+// alternativesOf describes a body that has the type of one of several values. A string stands for plain text.
+func alternativesOf(types *schemas, values []any) object {
+	asJSON := &schema{}
+	content := object{"application/json": object{"schema": asJSON}}
+	for _, value := range values {
+		described := types.of(reflect.TypeOf(value))
+		if _, isText := value.(string); isText {
+			content["text/plain"] = object{"schema": described}
+		} else {
+			asJSON.OneOf = append(asJSON.OneOf, described)
+		}
+	}
+	return content
 }
 
 var parameterSchemas = map[coord.Kind]*schema{
