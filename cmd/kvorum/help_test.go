@@ -27,6 +27,11 @@ func TestHelp_BeginsWithCommonCommands(t *testing.T) {
 	if !regexp.MustCompile(`Common commands:\n  dev .*\n  server `).MatchString(first) || strings.Count(first, "\n") > 23 {
 		t.Errorf("the first screen is:\n%s", first)
 	}
+	for _, name := range []string{"apply", "release", "sync"} {
+		if !strings.Contains(first, "\n  "+name+" ") {
+			t.Errorf("%s is not among the common commands", name)
+		}
+	}
 	for line := range strings.Lines(overview) {
 		if len(line) > 80+len("\n") {
 			t.Errorf("the line does not fit a terminal: %s", line)
