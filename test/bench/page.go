@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -80,59 +79,37 @@ func (p *pageSet) setSection(s *section, failed bool) error {
 		return fmt.Errorf("the pages are unchanged: %w", err)
 	}
 	text := fmt.Sprintf("| %s | %s | %s | ratio |\n|---|---:|---:|---:|\n", s.What, p.names[0], p.names[1])
-	rows := map[string]string{}
 	for _, f := range s.Figures {
 		cells := f.cells()
 		for i := range p.names {
 			cells[1+i] += f.spread(i)
 		}
-		rows[f.Name] = "| " + strings.Join(cells, " | ") + " |\n"
-		text += rows[f.Name]
+		text += "| " + strings.Join(cells, " | ") + " |\n"
 	}
 	if failed {
 		text += "\n**This measurement failed and is incomplete.**\n"
 	}
-	return errors.Join(p.update(machineBlock, p.machine, nil), p.update(s.Name, text, rows))
+	return errors.Join(p.update(machineBlock, p.machine), p.update(s.Name, text))
 }
 
-// update replaces a block's text. In files without blocks, such as a README that quotes some figures, it replaces the
-// table rows whose first cell is a key of rows.
-func (p *pageSet) update(name, text string, rows map[string]string) error {
+// update replaces a block's text.
+func (p *pageSet) update(name, text string) error {
 	for _, file := range p.files {
 		old, err := os.ReadFile(file)
 		if err != nil {
 			return err
 		}
-		var updated string
-		if block.Match(old) {
-			updated = block.ReplaceAllStringFunc(string(old), func(found string) string {
-				if match := block.FindStringSubmatch(found); match[2] == name {
-					return match[1] + "\n" + text + "\n" + match[3]
-				}
-				return found
-			})
-		} else {
-			updated = replaceRows(string(old), rows)
-		}
+		updated := block.ReplaceAllStringFunc(string(old), func(found string) string {
+			if match := block.FindStringSubmatch(found); match[2] == name {
+				return match[1] + "\n" + text + "\n" + match[3]
+			}
+			return found
+		})
 		if err := os.WriteFile(file, []byte(updated), 0o644); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// replaceRows replaces rows by their first cell, in tables with a column "ratio".
-func replaceRows(text string, rows map[string]string) string {
-	var b strings.Builder
-	inTable := false
-	for line := range strings.Lines(text) {
-		inTable = strings.HasPrefix(line, "|") && (inTable || strings.Contains(line, "| ratio |"))
-		if inTable {
-			line = cmp.Or(rows[strings.TrimSpace(strings.Split(line, "|")[1])], line)
-		}
-		b.WriteString(line)
-	}
-	return b.String()
 }
 
 // tie is the factor within which two figures are considered equal.

@@ -50,11 +50,10 @@ func TestSpread_UsesTheUnitOfTheMedian(t *testing.T) {
 func TestPages_EachLoadReplacesOnlyItsFigures(t *testing.T) {
 	page, readme := filepath.Join(t.TempDir(), "page.md"), filepath.Join(t.TempDir(), "README.md")
 	const other = "text\n<!-- bench: b -->\n| memory | old |\n<!-- end -->\n"
-	const limits = "\n| limit | value |\n|---|---|\n| memory | none |\n"
-	const head = "| | kvorum | etcd | ratio |\n|---|---|---|---|\n"
+	const unmarked = "| | kvorum | etcd | ratio |\n|---|---|---|---|\n| memory | 1 | 1 | 1 |\n"
 	for file, text := range map[string]string{
 		page:   "<!-- bench: a -->\nold\n<!-- end -->\n" + other,
-		readme: head + "| memory | 1 | 1 | 1 |\n| disk | 1 | 1 | 1 |\n" + limits,
+		readme: unmarked,
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -74,7 +73,7 @@ func TestPages_EachLoadReplacesOnlyItsFigures(t *testing.T) {
 		page: "<!-- bench: a -->\n\n| what | ours | theirs | ratio |\n|---|---:|---:|---:|\n" +
 			"| memory | **1.00 MiB** | 2.00 MiB | 0.50 |\n\n**This measurement failed and is incomplete.**\n\n" +
 			"<!-- end -->\n" + other,
-		readme: head + "| memory | **1.00 MiB** | 2.00 MiB | 0.50 |\n| disk | 1 | 1 | 1 |\n" + limits,
+		readme: unmarked,
 	} {
 		got, err := os.ReadFile(file)
 		if diff := cmp.Diff(want, string(got)); err != nil || diff != "" {
