@@ -53,7 +53,7 @@ func TestGuides(t *testing.T) {
 					if strings.Contains(text, "nginx -s reload") {
 						r.startNginx(t)
 					}
-					ran = append(ran, r.follow(t, steps(strings.Replace(text, "$ "+devCommand, "", 1)))...)
+					ran = append(ran, r.follow(t, stepsOnDev(text))...)
 				}
 			}
 			t.Run("dev", followOn(newDevReader, rest))
@@ -62,10 +62,15 @@ func TestGuides(t *testing.T) {
 				return
 			}
 			for _, command := range missed(text, ran) {
-				t.Errorf("no test runs %q: move it to a console block", command)
+				t.Errorf("no test runs %q: move it to an sh block", command)
 			}
 		})
 	}
+}
+
+// stepsOnDev returns the steps of a document for a reader who already has a server.
+func stepsOnDev(text string) []step {
+	return slices.DeleteFunc(steps(text), func(s step) bool { return s.command == devCommand })
 }
 
 // cutSecurity returns the steps that create the users of a guide, and the guide without them. Most guides leave that to the
@@ -162,6 +167,7 @@ func newSecuredClient(t *testing.T) *reader {
 func (r *reader) guidePlaces(t *testing.T, pairs ...string) *strings.Replacer {
 	t.Helper()
 	r.write(t, "usr/local/bin/report", "#!/bin/sh\n") // stands for the reader's own program
+	r.write(t, ".curlrc", "no-progress-meter\n")      // as on a terminal
 	examples, err := filepath.Abs("../../examples")
 	if err != nil {
 		t.Fatal(err)
@@ -214,11 +220,18 @@ func (r *reader) startNginx(t *testing.T) {
 // All hosts share one directory, but each has its own variables. m1 is root on the server's machine, and the others
 // start with the variables of the host without a name. A command that ends in & must keep running. An inline command
 // runs on m1, unless it is the beginning of a command in a block.
+//
+// A reader pauses between blocks, so a block with one command is repeated until the commands in the background have had
+// their effect. There is no pause within a block, so one with several commands must work at once.
 func (r *reader) follow(t *testing.T, all []step) (ran []string) {
 	t.Helper()
 	envs := map[string][]string{"m1": r.env, "": r.clientEnv}
 	var background []*launch.Child
-	for _, s := range all {
+	blocks, err := pasted(all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range blocks {
 		if s.inline {
 			s.host = "m1"
 		}
@@ -242,7 +255,7 @@ func (r *reader) follow(t *testing.T, all []step) (ran []string) {
 			}
 			envs[s.host] = strings.Split(strings.TrimSuffix(out, "\x00"), "\x00")
 		default:
-			r.expect(t, env, s, len(background) > 0 && s.prints != "")
+			r.expect(t, env, s, len(background) > 0 && s.prints != "" && !strings.Contains(s.command, "\n"))
 		}
 		ran = append(ran, s.command)
 	}
@@ -254,20 +267,17 @@ func (r *reader) follow(t *testing.T, all []step) (ran []string) {
 	return ran
 }
 
-// expect runs a command, whose output must contain the documented one; "…" stands for any text. With retry, it repeats
-// the command until the commands in the background have had their effect. If the documented output begins with "Error:",
-// the command runs once and must fail.
+// expect runs a command, whose standard output and error must contain the documented output. With retry, it repeats the
+// command until they do. If that output has a line that begins with "Error:", the command runs once, and must fail unless
+// it handles the failure with ||.
 func (r *reader) expect(t *testing.T, env []string, s step, retry bool) {
 	t.Helper()
-	want := regexp.MustCompile(`(^| )` + strings.ReplaceAll(regexp.QuoteMeta(oneLine(s.prints)), "…", ".*") + `( |$)`)
-	fails := strings.HasPrefix(s.prints, "Error:")
+	want := outputPattern(r.here.Replace(s.prints))
+	fails := strings.Contains("\n"+s.prints, "\nError:") && !strings.Contains(s.command, " || ")
 	retries, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for {
-		out, err := r.try(t.Context(), env, s.command)
-		if fails && err != nil {
-			out = err.Error()
-		}
+		out, err := r.try(t.Context(), env, "exec 2>&1; "+s.command)
 		if fails == (err != nil) && (s.prints == "" || want.MatchString(oneLine(out))) {
 			return
 		}
@@ -280,9 +290,13 @@ func (r *reader) expect(t *testing.T, env []string, s step, retry bool) {
 
 var mentionedCommand = regexp.MustCompile(`\b(kvorum|curl) .*`)
 
-// missed returns the commands that occur in any block or quotation of a document, but in no command that has run.
+// missed returns the commands that occur in any block or quotation of a document, but in no command that has run. It ignores
+// the commands that others print.
 func missed(text string, ran []string) (all []string) {
 	for _, m := range blockOrSpan.FindAllStringSubmatch(text, -1) {
+		if m[1] == "text" {
+			continue
+		}
 		lines := comment.ReplaceAllString(strings.ReplaceAll(m[2], "\\\n", " "), "") + oneLine(m[3])
 		for _, command := range mentionedCommand.FindAllString(lines, -1) {
 			command = oneLine(command)
@@ -302,11 +316,13 @@ func TestGuides_ReportCommandsThatDoNotRun(t *testing.T) {
 	}
 }
 
+// TestReadme_StopsABadChange follows the whole README, and compares what its commands print.
 func TestReadme_StopsABadChange(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	section, _ := cutSection(t, read(t, "../../README.md"), releaseTitle)
 	r := newDevReader(t)
-	r.follow(t, steps(section))
-	r.run(t, `test "$(cat web2/pool)" = 10`)
+	r.follow(t, slices.DeleteFunc(stepsOnDev(read(t, "../../README.md")), func(s step) bool {
+		return s.inline || strings.HasPrefix(s.command, "CGO_ENABLED=0 go build")
+	}))
+	r.run(t, `test "$(cat web1/pool)" = 10 && test "$(cat web2/pool)" = 10`)
 }

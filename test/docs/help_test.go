@@ -3,9 +3,7 @@
 package docs
 
 import (
-	"fmt"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
@@ -36,11 +34,15 @@ func entries(sections []helpSection, title string) []helpEntry {
 
 // TestCommandReference compares docs/reference/commands.md with the help of the program.
 func TestCommandReference(t *testing.T) {
-	var tables []string
+	var rows strings.Builder
 	for _, group := range help(t, "help --all") {
-		tables = append(tables, section(group.title, commandRows(t, "", group.entries), "command", "description"))
+		var names []string
+		for _, command := range group.entries {
+			names = append(names, command.name)
+		}
+		rows.WriteString(indexRow(group.title, names))
 	}
-	checkGenerated(t, "../../docs/reference/commands.md", "commands", strings.Join(tables, "\n"))
+	checkGenerated(t, "../../docs/reference/commands.md", "commands", table(rows.String(), "task", "commands"))
 
 	_, codes, _ := strings.Cut(read(t, "../../docs/reference/commands.md"), "## Exit codes")
 	for _, code := range entries(help(t, "options"), "Exit codes") {
@@ -48,20 +50,4 @@ func TestCommandReference(t *testing.T) {
 			t.Errorf("docs/reference/commands.md does not describe the exit code %s", code.name)
 		}
 	}
-}
-
-// commandRows returns a row for each command, and for each of its subcommands that its description does not list.
-func commandRows(t *testing.T, parent string, commands []helpEntry) string {
-	t.Helper()
-	var rows strings.Builder
-	for _, c := range commands {
-		name := parent + c.name
-		fmt.Fprintf(&rows, "| `%s` | %s |\n", name, cell(c.text))
-		_, listed, _ := strings.Cut(c.text, ": ")
-		unlisted := slices.DeleteFunc(entries(help(t, name+" --help"), "Available Commands"), func(sub helpEntry) bool {
-			return slices.Contains(strings.Split(listed, ", "), sub.name)
-		})
-		rows.WriteString(commandRows(t, name+" ", unlisted))
-	}
-	return rows.String()
 }

@@ -81,6 +81,11 @@ func TestMetricReference(t *testing.T) {
 	}
 }
 
+// section returns a table below a heading.
+func section(title, rows string, columns ...string) string {
+	return "## " + title + "\n\n" + table(rows, columns...)
+}
+
 // registeredMetrics returns the metrics in the order of the source, in which a help text may refer to the one before.
 func registeredMetrics(t *testing.T) (all []documentedMetric) {
 	t.Helper()

@@ -89,3 +89,13 @@ func TestReadme_TranslationHasTheSameLinks(t *testing.T) {
 		t.Errorf("README.zh-CN.md links to\n%s\nand README.md to\n%s", chinese, english)
 	}
 }
+
+func TestReadme_TranslationHasTheSameFigures(t *testing.T) {
+	numbers := func(name string) []string {
+		return slices.Sorted(slices.Values(regexp.MustCompile(`\d+(?:[.,]\d+)*`).FindAllString(read(t, "../../"+name), -1)))
+	}
+	english, chinese := numbers("README.md"), numbers("README.zh-CN.md")
+	if len(english) == 0 || !slices.Equal(english, chinese) {
+		t.Errorf("README.zh-CN.md has the numbers\n%s\nand README.md\n%s", chinese, english)
+	}
+}

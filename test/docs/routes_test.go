@@ -38,42 +38,19 @@ func describedRoutes(t *testing.T) (all []describedRoute) {
 // tested by TestCutOffMember_RoutesFailOrAreMarked in test/members.
 func TestRouteReference(t *testing.T) {
 	const page = "../../docs/reference/api.md"
-	rows := map[string]string{} // by tag
+	names := map[string][]string{} // by tag
 	for _, r := range describedRoutes(t) {
-		var parameters, permissions []string
-		for _, p := range r.Parameters {
-			if p.In == "query" && p.Required {
-				parameters = append(parameters, "**"+quoted(p.Name)+"**")
-			} else if p.In == "query" {
-				parameters = append(parameters, quoted(p.Name))
-			}
-		}
-		for _, p := range r.Permission {
-			permissions = append(permissions, permissionCell(p))
-		}
 		if !strings.Contains(read(t, page), "\n| "+r.Consistency+" | ") {
 			t.Errorf("docs/reference/api.md does not explain the consistency %q", r.Consistency)
 		}
-		rows[r.Tags[0]] += fmt.Sprintf("| `%s %s` | %s | %s | %s | %s |\n", r.method, r.path, cell(r.Summary),
-			strings.Join(parameters, ", "), strings.Join(permissions, ", "), r.Consistency)
+		name, _, _ := strings.Cut(r.path[1:], "/")
+		names[r.Tags[0]] = append(names[r.Tags[0]], name)
 	}
-	var tables []string
-	for _, tag := range slices.Sorted(maps.Keys(rows)) {
-		title := strings.ToUpper(tag[:1]) + tag[1:]
-		tables = append(tables, "#"+section(title, rows[tag], "route", "purpose", "parameters", "permission", "consistency"))
+	var rows strings.Builder
+	for _, tag := range slices.Sorted(maps.Keys(names)) {
+		rows.WriteString(indexRow(tag, slices.Compact(names[tag])))
 	}
-	checkGenerated(t, page, "routes", strings.Join(tables, "\n"))
-}
-
-// permissionCell quotes the names of roles and the arguments of a grant.
-func permissionCell(p string) string {
-	if roles, ok := strings.CutPrefix(p, "role "); ok {
-		return "role " + quoted(strings.ReplaceAll(roles, " or ", "` or `"))
-	}
-	if p == coord.AnyUser || p == coord.NoLogin {
-		return p
-	}
-	return quoted(p)
+	checkGenerated(t, page, "routes", table(rows.String(), "tag", "paths"))
 }
 
 // TestRoutes_NeedTheDescribedPermission calls each route without a login, as a user without roles, and as a user who has

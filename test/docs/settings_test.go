@@ -27,25 +27,26 @@ func TestSettings(t *testing.T) {
 	if err := config.Usage(&usage, "kvorum server"); err != nil {
 		t.Fatal(err)
 	}
-	var tables, inert []string
+	var rows strings.Builder
+	var inert []string
 	for _, group := range helpSections(usage.String()) {
-		var rows strings.Builder
+		var names []string
 		for _, entry := range group.entries {
 			f := flags[strings.TrimPrefix(entry.name, "--")]
 			delete(flags, f.Name)
 			if strings.HasPrefix(f.Help, "Has no effect") {
 				inert = append(inert, f.Name)
 			} else {
-				fmt.Fprintf(&rows, "| `%s` | %s | %s |\n", f.Name, quoted(f.Default), cell(f.Help))
+				names = append(names, f.Name)
 			}
 		}
-		tables = append(tables, section(group.title, rows.String(), "setting", "default", "description"))
+		rows.WriteString(indexRow(group.title, names))
 	}
-	delete(flags, "config-file") // described above the tables
+	delete(flags, "config-file") // described above the table
 	if len(flags) > 0 {
 		t.Errorf("settings in no group of the help: %v", slices.Sorted(maps.Keys(flags)))
 	}
-	checkGenerated(t, "../../docs/reference/settings.md", "settings", strings.Join(tables, "\n"))
+	checkGenerated(t, "../../docs/reference/settings.md", "settings", table(rows.String(), "subject", "settings"))
 	checkGenerated(t, "../../docs/reference/settings.md", "without effect", "- `"+strings.Join(inert, "`\n- `")+"`\n")
 }
 
@@ -124,9 +125,9 @@ func table(rows string, columns ...string) string {
 	return "| " + strings.Join(columns, " | ") + " |\n" + strings.Repeat("|---", len(columns)) + "|\n" + rows
 }
 
-// section returns a table below a heading.
-func section(title, rows string, columns ...string) string {
-	return "## " + title + "\n\n" + table(rows, columns...)
+// indexRow returns a row of a table that lists names by their group.
+func indexRow(group string, names []string) string {
+	return "| " + group + " | `" + strings.Join(names, "`, `") + "` |\n"
 }
 
 // checkGenerated compares the part of a document between two comments with what it should

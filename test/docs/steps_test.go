@@ -10,16 +10,17 @@ import (
 
 // A step is something that a document tells the reader to do: run a command, or save a file.
 type step struct {
-	command string
-	host    string // the name in the prompt: m1 for "m1# ", and empty for "$ "
-	prints  string // the documented output
-	inline  bool   // the command is quoted in prose or in a table
+	command   string
+	host      string // who runs it: m1 in a block "sh m1" or after the prompt "m1# "; empty if there is no name
+	prints    string // the documented output; in an sh block, the last command has that of the whole block
+	inline    bool   // the command is quoted in prose or in a table
+	continues bool   // the previous step is in the same sh block
 
 	file, content string
 }
 
 var (
-	blockOrSpan = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$|`([^`]+)`")
+	blockOrSpan = regexp.MustCompile("(?ms)^```([\\w ]*)\n(.*?)^```$|`([^`]+)`")
 	prompt      = regexp.MustCompile(`^(\w*)[$#] `)
 	comment     = regexp.MustCompile(`(?m)\s+# .*$`)
 )
@@ -33,10 +34,10 @@ func read(t *testing.T, document string) string {
 	return string(text)
 }
 
-// manualPages returns the paths of the manual's index and pages.
+// manualPages returns the paths of the manual's index, glossary and pages.
 func manualPages(t *testing.T) []string {
 	t.Helper()
-	all := []string{"../../docs/README.md"}
+	all := []string{"../../docs/README.md", "../../docs/glossary.md"}
 	for _, part := range []string{"guides", "reference", "etcd"} {
 		pages, err := filepath.Glob("../../docs/" + part + "/*.md")
 		if err != nil || len(pages) == 0 {
@@ -48,9 +49,10 @@ func manualPages(t *testing.T) []string {
 }
 
 // steps returns the steps of a document in their order. Commands are in blocks of the languages console, sh and crontab,
-// or are quoted and begin with kvorum or curl. Any other block is a file if the text before it ends with "`NAME`:".
+// or are quoted and begin with kvorum or curl. A text block right after an sh block is its output. Any other block is a file
+// if the text before it ends with "`NAME`:".
 func steps(text string) (all []step) {
-	span, spanEnd := "", 0
+	span, spanEnd, scriptEnd := "", 0, 0
 	for _, m := range blockOrSpan.FindAllStringSubmatchIndex(text, -1) {
 		if m[6] >= 0 {
 			span, spanEnd = oneLine(text[m[6]:m[7]]), m[1]
@@ -59,9 +61,18 @@ func steps(text string) (all []step) {
 			}
 			continue
 		}
-		switch language, body := text[m[2]:m[3]], text[m[4]:m[5]]; {
-		case language == "console" || language == "sh" || language == "crontab":
+		language, host, _ := strings.Cut(text[m[2]:m[3]], " ")
+		switch body := text[m[4]:m[5]]; {
+		case language == "sh":
+			for i, s := range blockSteps(language, body) {
+				s.host, s.continues = host, i > 0
+				all = append(all, s)
+			}
+			scriptEnd = m[1]
+		case language == "console" || language == "crontab":
 			all = append(all, blockSteps(language, body)...)
+		case language == "text" && scriptEnd > 0 && text[scriptEnd:m[0]] == "\n\n":
+			all[len(all)-1].prints = body
 		case text[spanEnd:m[0]] == ":\n\n":
 			all = append(all, step{file: span, content: body})
 		}

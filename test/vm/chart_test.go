@@ -201,7 +201,7 @@ func (r *release) restore(t *testing.T) {
 	pod = strings.NewReplacer("registry.example.com/kvorum:VERSION", "images.invalid/kvorum:2",
 		"[kvorum, restore,", fmt.Sprintf("[kvorum, restore, --revision=%d,", deletion.Header.Revision-1)).Replace(pod)
 	must(t, os.WriteFile(filepath.Join(r.dir, "restore.yaml"), []byte(pod), 0o600))
-	for _, command := range regexp.MustCompile(`(?m)^\$ (.*)`).FindAllStringSubmatch(section, -1) {
+	for _, command := range regexp.MustCompile(`(?m)^(kubectl .*)`).FindAllStringSubmatch(section, -1) {
 		t.Logf("%s\n%s", command[0], r.asOperator(t, command[1]))
 	}
 	r.awaitVoters(t, 3)
