@@ -28,7 +28,6 @@ var notRun = []omission{
 	{"kvorum server", "checked by config check; other tests start servers in every way"},
 	{"kvorum dev", "runs until it is interrupted"},
 	{"kvorum witness", "runs until it is interrupted"},
-	{"kvorum watch", "runs until it is interrupted"},
 	{"curl -N", "runs until it is interrupted"},
 	{"kvorum member add", "a member that does not start stops the others' changes; test/crash adds members"},
 	{"kvorum member promote", "needs a member that joins"},
