@@ -1,4 +1,4 @@
-// ESLint checks every script of the console, of its tests and of the examples, except the files in exempt.json.
+// ESLint checks every script of the console, the Node client, the examples and their tests, except the files in exempt.json.
 import js from '@eslint/js';
 import globals from 'globals';
 import react from 'eslint-plugin-react';
@@ -31,5 +31,5 @@ export default [
       ],
     },
   },
-  { files: ['**/*.test.*', 'examples/**', 'test/**', '.ci/**'], languageOptions: { globals: globals.node } },
+  { files: ['**/*.test.*', 'clients/**', 'examples/**', 'test/**', '.ci/**'], languageOptions: { globals: globals.node } },
 ];

@@ -2,13 +2,14 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
+import io.github.kvorum.Kvorum;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.file.Path;
 import java.util.Map;
 import java.util.concurrent.Executors;
 
-/** The service of docs/guides/languages.md: java Greeter 127.0.0.1:8003 http://127.0.0.1:23790 */
+/** The service of docs/guides/languages.md: java -cp kvorum.jar Greeter.java 127.0.0.1:8003 http://127.0.0.1:23790 */
 final class Greeter {
     private static Kvorum client;
     private static volatile String greeting;
@@ -17,7 +18,6 @@ final class Greeter {
         var addr = args[0];
         var instance = addr.replaceAll("[^a-z0-9]", "-");
         client = new Kvorum(args[1], System.getenv("KVORUM_USER"));
-        Runtime.getRuntime().addShutdownHook(new Thread(client::close));
         Thread.setDefaultUncaughtExceptionHandler((thread, e) -> {
             e.printStackTrace();
             Runtime.getRuntime().halt(1); // skips the hook: a crash must not look like an orderly stop
@@ -31,6 +31,7 @@ final class Greeter {
         server.start();
         client.register("greeter", instance, addr);
         client.work("greeter", Greeter::greet);
+        Runtime.getRuntime().addShutdownHook(new Thread(client::close));
     }
 
     private static void apply(Map<String, String> keys) {
@@ -51,14 +52,14 @@ final class Greeter {
                 System.out.print(fence + " " + letter + "\n");
                 Thread.sleep(100);
             }
-            client.call("PUT", "fenced", Map.of("key", "/greeter/greetings/" + name, "fence", fence), greeting + ", " + name);
+            client.put("/greeter/greetings/" + name, greeting + ", " + name, Map.of("fence", fence));
         });
     }
 
     private static String respond(String method, String name) throws Exception {
         if (method.equals("POST")) {
-            client.call("PUT", "kv", Map.of("key", "/greeter/visitor"), name);
-            client.call("POST", "queues/greeter", Map.of(), name);
+            client.put("/greeter/visitor", name);
+            client.enqueue("greeter", name);
             return "queued";
         }
         return name.equals("instances") ? String.join(" ", client.resolve("greeter")) : greeting;

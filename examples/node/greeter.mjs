@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client } from './kvorum.mjs';
+import { Client } from 'kvorum';
 
 const [addr, proxy] = process.argv.slice(2);
 const instance = addr.replace(/[^a-z0-9]/g, '-');
@@ -30,15 +30,15 @@ async function greet(name, checkClaim) {
       console.log(`${fence} ${letter}`);
       await sleep(100);
     }
-    await client.call('PUT', 'fenced', { key: `/greeter/greetings/${name}`, fence }, { body: `${greeting}, ${name}` });
+    await client.put(`/greeter/greetings/${name}`, `${greeting}, ${name}`, { fence });
   });
 }
 
 /** @param {string} method @param {string} name @returns {Promise<string>} */
 async function respond(method, name) {
   if (method === 'POST') {
-    await client.call('PUT', 'kv', { key: '/greeter/visitor' }, { body: name });
-    await client.call('POST', 'queues/greeter', {}, { body: name });
+    await client.put('/greeter/visitor', name);
+    await client.enqueue('greeter', name);
     return 'queued';
   }
   return name === 'instances' ? (await client.resolve('greeter')).join(' ') : greeting;
@@ -52,9 +52,9 @@ const server = createServer(async ({ method = 'GET', url = '/' }, response) => {
   }
 });
 
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => client.close().then(() => process.exit()));
 await client.follow('/greeter/config/', instance, `${instance}.cache`, apply, health);
 const [host, port] = addr.split(':');
 await once(server.listen(Number(port), host), 'listening');
 client.register('greeter', instance, addr);
 client.work('greeter', greet);
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => client.close().then(() => process.exit()));

@@ -36,13 +36,13 @@ def greet(job: bytes, check_claim: Callable[[], None]) -> None:
             check_lock()
             print(f"{fence} {letter}\n", end="", flush=True)
             time.sleep(0.1)
-        client.call("PUT", "fenced", f"{greeting}, {name}".encode(), key="/greeter/greetings/" + name, fence=fence)
+        client.put("/greeter/greetings/" + name, f"{greeting}, {name}", fence=fence)
 
 
 def respond(method: str, name: str) -> str:
     if method == "POST":
-        client.call("PUT", "kv", name.encode(), key="/greeter/visitor")
-        client.call("POST", "queues/greeter", name.encode())
+        client.put("/greeter/visitor", name)
+        client.enqueue("greeter", name)
         return "queued"
     return " ".join(client.resolve("greeter")) if name == "instances" else greeting
 
@@ -62,12 +62,10 @@ class Handler(BaseHTTPRequestHandler):
 
 for number in signal.SIGINT, signal.SIGTERM:
     signal.signal(number, lambda *_: sys.exit())
-try:
+with client:
     client.follow("/greeter/config/", instance, instance + ".cache", apply, health)
     host, port = addr.rsplit(":", 1)
     server = ThreadingHTTPServer((host, int(port)), Handler)
     client.register("greeter", instance, addr)
     client.work("greeter", greet)
     server.serve_forever()
-except SystemExit:  # not "finally": a crash must not look like an orderly stop
-    client.close()

@@ -1,0 +1,34 @@
+package io.github.kvorum;
+
+import java.time.Duration;
+
+/** The client's time limits. */
+final class Timing {
+    /** Until a registration, lock or claim expires. */
+    static final Duration TTL = Duration.ofSeconds(10);
+
+    /** Of a long poll, which therefore delays {@code close}. */
+    static final Duration WAIT = Duration.ofSeconds(5);
+
+    /** Of one attempt, in addition to the wait of a long poll. */
+    static final Duration TIMEOUT = Duration.ofSeconds(5);
+
+    /** How long the application's requests are repeated. */
+    static final Duration RETRY = Duration.ofSeconds(30);
+
+    /** Outlasts a change of the leader. */
+    static final Duration BRIEF_RETRY = Duration.ofSeconds(2);
+
+    /** Of a request that gives something up, which would otherwise expire. */
+    static final Duration FINAL_RETRY = Duration.ofSeconds(5);
+
+    /** How long {@code close} waits. */
+    static final Duration CLOSE = Duration.ofSeconds(10);
+
+    private Timing() {}
+
+    /** Returns the time that has passed since a value of {@link System#nanoTime}. */
+    static Duration since(long nanoTime) {
+        return Duration.ofNanos(System.nanoTime() - nanoTime);
+    }
+}

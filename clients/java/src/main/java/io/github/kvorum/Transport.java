@@ -1,0 +1,116 @@
+package io.github.kvorum;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.stream.Collectors.joining;
+
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpRequest.BodyPublishers;
+import java.net.http.HttpResponse;
+import java.net.http.HttpResponse.BodyHandler;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.time.Duration;
+import java.util.Base64;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import javax.net.ssl.SSLContext;
+
+/** Sends requests, and repeats them after transient failures. */
+final class Transport {
+    private static final Set<Integer> TRANSIENT = Set.of(502, 503, 504);
+
+    private final ExecutorService threads = Executors.newCachedThreadPool(task -> Tasks.daemon("requests", task));
+    private final HttpClient http;
+    private final String root;
+    private final String authorization; // null without a user
+    private final Event closing;
+
+    Transport(String url, String user, SSLContext tls, Event closing) {
+        if (!url.matches("(?i)https?://.+") || URI.create(url).getHost() == null) {
+            throw new IllegalArgumentException("the URL must have a scheme and a host, as in http://127.0.0.1:23790");
+        }
+        var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY).executor(threads);
+        this.http = (tls == null ? builder : builder.sslContext(tls)).build();
+        this.root = url.replaceFirst("/$", "") + "/api/v1/";
+        this.authorization = user == null || user.isEmpty() ? null : "Basic " + Base64.getEncoder().encodeToString(user.getBytes(UTF_8));
+        this.closing = closing;
+    }
+
+    HttpResponse<String> send(Request request) throws Kvorum.Failure, InterruptedException {
+        return send(request, BodyHandlers.ofString(UTF_8));
+    }
+
+    HttpResponse<byte[]> sendForBytes(Request request) throws Kvorum.Failure, InterruptedException {
+        return send(request, BodyHandlers.ofByteArray());
+    }
+
+    Map<String, Object> sendForJson(Request request) throws Kvorum.Failure, InterruptedException {
+        return Json.parseObject(send(request).body());
+    }
+
+    private <T> HttpResponse<T> send(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
+        var cancel = request.isFinal ? new Event() : closing;
+        long began = System.nanoTime();
+        for (long pauseMillis = 50; ; pauseMillis = Math.min(2 * pauseMillis, 500)) {
+            try {
+                return attempt(request, handler);
+            } catch (UnavailableException e) {
+                var pause = Duration.ofMillis(ThreadLocalRandom.current().nextLong(pauseMillis / 2, pauseMillis));
+                if (Timing.since(began).compareTo(request.retryFor) >= 0 || cancel.await(pause)) throw e;
+            }
+        }
+    }
+
+    /**
+     * Sends a request once. HttpClient's own timeout does not cover the body of a response, and its sendAsync delivers responses
+     * through the common ForkJoinPool, which the application may occupy. So a thread of this client calls send, and is
+     * interrupted after the timeout.
+     */
+    private <T> HttpResponse<T> attempt(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
+        if (Thread.interrupted()) throw new InterruptedException();
+        var message = HttpRequest.newBuilder(URI.create(root + request.target()))
+            .method(request.method, BodyPublishers.ofByteArray(request.body))
+            .header("Idempotency-Key", request.key);
+        if (authorization != null) message.header("Authorization", authorization);
+        var timeout = request.attemptTimeout();
+        var exchange = threads.submit(() -> http.send(message.build(), handler));
+        try {
+            var response = exchange.get(timeout.toMillis(), TimeUnit.MILLISECONDS);
+            if (response.statusCode() >= 300) throw failure(request, response);
+            return response;
+        } catch (ExecutionException e) {
+            throw new UnavailableException(0, request + ": " + e.getCause(), e.getCause());
+        } catch (TimeoutException e) {
+            throw new UnavailableException(0, request + ": no response within " + timeout.toSeconds() + " s", e);
+        } finally {
+            exchange.cancel(true);
+        }
+    }
+
+    private static Kvorum.Failure failure(Request request, HttpResponse<?> response) {
+        int status = response.statusCode();
+        var body = response.body() instanceof byte[] bytes ? new String(bytes, UTF_8) : String.valueOf(response.body());
+        Map<String, Object> details;
+        String text;
+        try {
+            details = Json.parseObject(body);
+            text = Json.as(String.class, details.get("error"));
+        } catch (IllegalArgumentException e) { // the response of a load balancer, for example
+            details = Map.of();
+            text = "status %s %.200s".formatted(status, body).strip();
+        }
+        if (details.get("grants") instanceof List<?> grants) {
+            text += "; to permit it: " + grants.stream().map(String::valueOf).collect(joining(" && "));
+        }
+        var message = request + ": " + text;
+        return TRANSIENT.contains(status) ? new UnavailableException(status, message, null) : new RejectedException(status, message, details);
+    }
+}

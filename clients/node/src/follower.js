@@ -1,0 +1,175 @@
+/** @import { Apply, Query } from '../index.js' */
+/** @import { Tasks } from './tasks.js' */
+/** @import { Transport } from './transport.js' */
+import { randomUUID } from 'node:crypto';
+import { Cache } from './cache.js';
+import { RejectedError, failureOf } from './errors.js';
+import { BRIEF_RETRY, WAIT } from './timing.js';
+
+/**
+ * A response to a poll. The cache file has the same format.
+ * @typedef {{version: string, candidate: boolean, keys: Record<string, string>, keys_base64?: Record<string, string>}} Content
+ */
+
+/**
+ * Passes the versions of a folder to the application, and reports the results to rollouts.
+ *
+ * Each poll reports on the content of the previous response, and confirms it unless it names a failure. So the health
+ * check runs between any change and the next poll. After a failure:
+ *
+ * - If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
+ * - An unhealthy candidate is replaced by the base at once, even without a connection.
+ * - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
+ */
+export class Follower {
+  #transport;
+  #tasks;
+  #identity;
+  #cache;
+  #apply;
+  #health;
+  #onConfigured = () => {};
+
+  #started = false;
+  /** @type {Content | undefined} */ #base; // the last content that was applied, and was not a candidate
+  /** @type {Content | undefined} */ #seen; // the content that the next poll reports on
+  #inUse = false; // of that content
+  #healthy = false;
+  /** @type {Query} */ #failure = {}; // the parameters that report it
+
+  /**
+   * @param {Transport} transport
+   * @param {Tasks} tasks
+   * @param {{prefix: string, machine: string, cache: string, apply: Apply, health: () => unknown}} options
+   */
+  constructor(transport, tasks, { prefix, machine, cache, apply, health }) {
+    this.#transport = transport;
+    this.#tasks = tasks;
+    this.#identity = { prefix, machine, process: randomUUID() };
+    this.#cache = new Cache(cache);
+    this.#apply = apply;
+    this.#health = health;
+  }
+
+  /** @returns {Promise<void>} resolves once a version is in use */
+  start() {
+    return new Promise((resolve, reject) => {
+      const { closing } = this.#tasks;
+      this.#onConfigured = resolve;
+      closing.addEventListener('abort', () => reject(closing.reason));
+      this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), { last: () => this.#withdraw() });
+    });
+  }
+
+  async #step() {
+    if (!this.#started) {
+      this.#started = true;
+      const failure = await failureOf(() => this.#startFromCache());
+      if (failure) this.#tasks.warn(`starting without a cached configuration: ${failure}`);
+    }
+    try {
+      await this.#adopt(await this.#poll());
+    } finally {
+      await this.#checkHealth();
+    }
+  }
+
+  async #startFromCache() {
+    const cached = /** @type {Content | undefined} */ (this.#cache.load());
+    if (!cached) return;
+    await this.#use(cached);
+    this.#base = cached;
+    this.#onConfigured();
+  }
+
+  #report() {
+    return { ...this.#identity, ...this.#failure, version: this.#seen?.version ?? '' };
+  }
+
+  /** @returns {Promise<Content>} */
+  async #poll() {
+    const query = { ...this.#report(), wait: this.#needsCheck() ? 1 : WAIT };
+    try {
+      return JSON.parse((await this.#transport.send('POST', 'folder', query, { retryFor: BRIEF_RETRY })).text);
+    } catch (error) {
+      if (!(error instanceof RejectedError) || error.status !== 409 || !this.#base) throw error;
+      this.#tasks.warn(`keeping the configuration: ${error.message}`); // the store has lost the folder
+      return this.#base;
+    }
+  }
+
+  /** @param {Content} content */
+  async #adopt(content) {
+    if (this.#base && !this.#seen) {
+      // The first poll only announces the process. The second has the cached version, which reveals a lost store.
+      this.#seen = this.#base;
+      this.#inUse = true;
+    } else if (content.version !== this.#seen?.version || !(this.#inUse || content.candidate)) {
+      this.#seen = content;
+      this.#healthy = false;
+      this.#failure = {};
+      const failure = await failureOf(() => this.#use(content));
+      if (failure) {
+        this.#fail('failed', failure);
+        await this.#revert();
+        return;
+      }
+      this.#inUse = true;
+      if (!content.candidate) this.#base = content;
+      this.#onConfigured();
+    }
+  }
+
+  #needsCheck() {
+    return this.#inUse && (this.#seen?.candidate || !this.#healthy);
+  }
+
+  async #checkHealth() {
+    if (!this.#seen || !this.#needsCheck()) return;
+    const failure = await failureOf(this.#health);
+    if (failure) {
+      this.#fail('broken', failure);
+      if (this.#seen.candidate) await this.#revert();
+      return;
+    }
+    this.#healthy = true;
+    this.#failure = {};
+    if (!this.#seen.candidate) {
+      this.#cache.save(this.#seen).catch(error => this.#tasks.warn(`cannot cache the configuration: ${error.message}`));
+    }
+  }
+
+  /**
+   * Gives the application a copy of the keys, which it may change.
+   * @param {Content} content
+   */
+  #use({ keys, keys_base64: encoded = {} }) {
+    const decode = (/** @type {string | null} */ text) => Buffer.from(text ?? '', 'base64');
+    const binary = Object.entries(encoded).map(([name, value]) => [decode(name).toString(), decode(value)]);
+    return this.#apply({ ...keys }, Object.fromEntries(binary));
+  }
+
+  /**
+   * @param {'failed' | 'broken'} verdict
+   * @param {string} failure
+   */
+  #fail(verdict, failure) {
+    if (failure !== this.#failure.error) this.#tasks.warn(`rejected the configuration: ${failure}`);
+    this.#failure = { [verdict]: true, error: failure };
+  }
+
+  async #revert() {
+    this.#inUse = false;
+    const base = this.#base;
+    const failure = base && (await failureOf(() => this.#use(base)));
+    if (failure) this.#tasks.warn(`cannot restore the configuration: ${failure}`);
+  }
+
+  async #withdraw() {
+    try {
+      await this.#transport.sendFinal('POST', 'folder', { ...this.#report(), stopping: true });
+    } finally {
+      await this.#cache.flush();
+    }
+  }
+}

@@ -1,0 +1,151 @@
+/** @import { Data, Query, Response } from '../index.js' */
+/** @import { Attempt } from './connections.js' */
+import { randomUUID } from 'node:crypto';
+import { Connections } from './connections.js';
+import { RejectedError, UnavailableError, describe } from './errors.js';
+import { FINAL_RETRY, RETRY, TIMEOUT, now, pause } from './timing.js';
+
+const TRANSIENT = [502, 503, 504];
+
+/** @type {Record<string, number>} */
+const SECONDS_BY_UNIT = { '': 1, ms: 0.001, s: 1, m: 60, h: 3600 };
+
+/**
+ * @typedef {object} SendOptions
+ * @property {Data} [body]
+ * @property {number} [retryFor]
+ * @property {string} [key] the idempotency key; default: a new one
+ * @property {AbortSignal} [signal]
+ * @property {boolean} [final] close() does not end the retries
+ * @property {boolean} [ref] whether the request keeps the process running; default: true
+ */
+
+/** Sends requests to /api/v1, and repeats them after transient failures. */
+export class Transport {
+  #root;
+  #connections;
+  #closing;
+  /** @type {Record<string, string>} */ #login;
+
+  /**
+   * @param {string | URL} url
+   * @param {string | undefined} user
+   * @param {string | Buffer | undefined} ca
+   * @param {AbortSignal} closing
+   */
+  constructor(url, user, ca, closing) {
+    if (!/^https?:\/\/./i.test(String(url))) {
+      throw new TypeError('the URL must begin with http:// or https://, as in http://127.0.0.1:23790');
+    }
+    this.#root = new URL(`${String(url).replace(/\/$/, '')}/api/v1/`);
+    this.#connections = new Connections(this.#root, ca);
+    this.#closing = closing;
+    this.#login = user ? { Authorization: `Basic ${Buffer.from(user).toString('base64')}` } : {};
+  }
+
+  /**
+   * Sends a request. All attempts have the same idempotency key.
+   * @param {string} method
+   * @param {string} path
+   * @param {Query} [query]
+   * @param {SendOptions} [options]
+   * @returns {Promise<Response>}
+   */
+  async send(method, path, query = {}, { body, retryFor = RETRY, key = randomUUID(), signal, final, ref = true } = {}) {
+    const url = new URL(this.#root + path);
+    for (const [name, values] of Object.entries(query)) {
+      for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value));
+    }
+    const headers = { ...this.#login, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
+    const attempt = { method, headers, body, timeout: TIMEOUT + secondsOf(query.wait), signal, ref };
+    const deadline = now() + retryFor;
+    for (let delay = 0.05; ; delay = Math.min(2 * delay, 0.5)) {
+      signal?.throwIfAborted();
+      try {
+        return await this.#attempt(url, attempt);
+      } catch (error) {
+        signal?.throwIfAborted();
+        if (!(error instanceof UnavailableError) || now() >= deadline || (this.#closing.aborted && !final)) throw error;
+      }
+      await pause((delay * (1 + Math.random())) / 2, { signal, ref });
+    }
+  }
+
+  /**
+   * Sends a request that gives something up, and repeats it even while the client closes.
+   * @param {string} method
+   * @param {string} path
+   * @param {Query} [query]
+   * @param {string} [key]
+   */
+  sendFinal(method, path, query, key) {
+    return this.send(method, path, query, { retryFor: FINAL_RETRY, key, final: true });
+  }
+
+  close() {
+    this.#connections.close();
+  }
+
+  /**
+   * @param {URL} url
+   * @param {Attempt} attempt
+   * @returns {Promise<Response>}
+   */
+  async #attempt(url, attempt) {
+    const request = `${attempt.method} ${url.pathname}`;
+    const { status, headers, body } = await this.#connections.exchange(url, attempt).catch(cause => {
+      throw new UnavailableError(`${request}: ${cause.message || cause.code || describe(cause)}`, { cause });
+    });
+    if (status >= 300) throw errorOf(request, status, body);
+    return {
+      body,
+      get text() {
+        return body.toString();
+      },
+      headers: new Headers(Object.entries(headers).map(([name, value]) => [name, String(value)])),
+    };
+  }
+}
+
+/**
+ * Returns a path whose segments may contain any character.
+ * @param {string[]} segments
+ */
+export function pathOf(...segments) {
+  return segments.map(encodeURIComponent).join('/');
+}
+
+/**
+ * Converts a parameter such as 5 or "1m30s".
+ * @param {unknown} duration
+ */
+function secondsOf(duration) {
+  const parts = [...String(duration).matchAll(/(\d*\.?\d+)(ms|s|m|h|)/g)];
+  return parts.reduce((sum, [, number, unit]) => sum + Number(number) * SECONDS_BY_UNIT[unit], 0);
+}
+
+/**
+ * @param {string} request
+ * @param {number} status
+ * @param {Buffer} body
+ */
+function errorOf(request, status, body) {
+  const details = parseError(body);
+  let text = details?.error ?? `status ${status} ${body.toString('utf8', 0, 200)}`.trim();
+  if (details?.grants) text += `; to permit it: ${details.grants.join(' && ')}`;
+  const Kind = TRANSIENT.includes(status) ? UnavailableError : RejectedError;
+  return new Kind(`${request}: ${text}`, { status, details });
+}
+
+/**
+ * @param {Buffer} body
+ * @returns {{error: string, grants?: string[]} | undefined}
+ */
+function parseError(body) {
+  try {
+    const details = JSON.parse(body.toString());
+    return typeof details.error === 'string' ? details : undefined;
+  } catch {
+    return undefined; // the response of a load balancer, for example
+  }
+}

@@ -1,0 +1,161 @@
+import json
+import os
+import ssl
+import uuid
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from types import TracebackType
+from typing import Any, overload
+
+from ._errors import RejectedError
+from ._folder import Folder
+from ._follower import Follower
+from ._lock import Lock, hold_lock
+from ._resolver import Resolver
+from ._tasks import Tasks
+from ._timing import BRIEF_RETRY, RETRY, TTL
+from ._transport import Response, Transport, path_of
+from ._worker import Worker
+
+
+class Client:
+    """A client of kvorum's HTTP API. All threads of a process can share one.
+
+    Requests are repeated for 30 s while the cluster is unavailable, and then raise UnavailableError. Other failures raise
+    RejectedError. Text is sent as UTF-8. Background work runs on daemon threads, and logs its failures to the logger "kvorum".
+
+    Args:
+        url: The address of a local proxy, which fails over between the members.
+        user: NAME:PASSWORD, if authentication is enabled.
+        ssl_context: For an https URL. The default trusts the system's CAs, or those in the file SSL_CERT_FILE.
+    """
+
+    def __init__(self, url: str, user: str | None = None, *, ssl_context: ssl.SSLContext | None = None) -> None:
+        self._tasks = Tasks()
+        self._transport = Transport(url, user, ssl_context, self._tasks.closing)
+        self._resolver = Resolver(self._transport, self._tasks)
+
+    def call(self, method: str, path: str, body: bytes | str | None = None, retry_for: float = RETRY, **query: Any) -> Response:
+        """Send any request to a path below /api/v1/, and repeat it for retry_for seconds.
+
+        All attempts have the same idempotency key, so a put, delete, enqueue or take has one effect. In the query, a list
+        repeats its parameter, and None omits it.
+        """
+        return self._transport.send(method, path, query, body, retry_for=retry_for)
+
+    @overload
+    def get(self, key: str | bytes, *, encoding: None = None) -> bytes | None: ...
+
+    @overload
+    def get(self, key: str | bytes, *, encoding: str) -> str | None: ...
+
+    def get(self, key: str | bytes, *, encoding: str | None = None) -> bytes | str | None:
+        """Return the value of a key, or None if it does not exist. With an encoding, return it as text."""
+        try:
+            value = self.call("GET", "kv", key=key).body
+        except RejectedError as error:
+            if error.status == 404 and error.details:  # without details, the server has no such route
+                return None
+            raise
+        return value.decode(encoding) if encoding else value
+
+    def put(self, key: str | bytes, value: bytes | str, *, ttl: int | None = None, fence: str | None = None) -> int:
+        """Write a key, and return the revision.
+
+        Args:
+            ttl: The seconds after which the key expires, unless it is written again.
+            fence: The fence of a lock. If that is no longer held, the write is rejected with status 412. It excludes ttl.
+        """
+        response = self.call("PUT", "kv" if fence is None else "fenced", value, key=key, ttl=ttl, fence=fence)
+        return int(json.loads(response.body)["revision"])
+
+    def delete(self, key: str | bytes) -> bool:
+        """Delete a key, and return whether it existed."""
+        return bool(json.loads(self.call("DELETE", "kv", key=key).body)["deleted"])
+
+    def enqueue(
+        self, queue: str, job: bytes | str, *, delay: int | None = None, attempts: int | None = None, id: str | None = None
+    ) -> int:
+        """Add a job, and return its number.
+
+        Args:
+            delay: The seconds before a worker can take the job.
+            attempts: The attempts after which the job is dead; by default 5.
+            id: A deduplication ID. For ten minutes, the queue adds no other job with it.
+        """
+        # Unlike the idempotency key, an ID also recognizes a repetition after a cutover.
+        identity = {"id": str(uuid.uuid4()), "id_ttl": RETRY + 60} if id is None else {"id": id}
+        response = self._transport.send("POST", path_of("queues", queue), {"delay": delay, "attempts": attempts, **identity}, job)
+        return int(json.loads(response.body)["id"])
+
+    def follow(
+        self,
+        prefix: str,
+        machine: str,
+        cache: str | os.PathLike[str],
+        apply: Callable[[Folder], object],
+        health: Callable[[], object] = lambda: None,
+    ) -> None:
+        """Pass each version of a folder to apply until close(), and take part in its rollouts. Return once a version is in use.
+
+        Both functions run on a background thread, and together must take less than 5 s. An exception from either reports a
+        failure, which ends a rollout.
+
+        Args:
+            prefix: The folder, which ends with a slash.
+            machine: The name of this process in reports. No other process may use it.
+            cache: A file of this process, from which it starts during an outage.
+            apply: Puts the keys into use.
+            health: Runs after each change, which may be before follow returns. It then runs every second while the change is a
+                candidate, or until it passes.
+        """
+        Follower(self._transport, self._tasks, prefix, machine, os.path.abspath(cache), apply, health).start()
+
+    def register(self, service: str, instance: str, addr: str) -> None:
+        """Keep an instance with the address HOST:PORT registered until close(). Return at once."""
+        path = path_of("services", service, instance)
+        self._tasks.repeat(
+            f"the registration of {path}",
+            lambda: self._transport.send("PUT", path, {"addr": addr, "ttl": TTL}, retry_for=BRIEF_RETRY),
+            interval=TTL / 3,
+            last=lambda: self._transport.send_final("DELETE", path),
+        )
+
+    def resolve(self, service: str) -> list[str]:
+        """Return the addresses of a service's healthy instances, or the last known ones during an outage.
+
+        Only the first call for a service waits or fails. A thread then keeps the list current until close().
+        """
+        return self._resolver.resolve(service)
+
+    def lock(self, name: str) -> AbstractContextManager[Lock]:
+        """Return a context manager that waits for a lock, renews it, and releases it.
+
+        close() ends the wait with ClosedError.
+        """
+        return hold_lock(self._transport, self._tasks, name)
+
+    def work(self, queue: str, handle: Callable[[bytes, Callable[[], None]], object]) -> None:
+        """Call handle(job, check) for one job at a time on a background thread, until close(). Return at once.
+
+        check raises LostError when the work must stop; call it at least every 2 s. The job is acknowledged when handle returns.
+        After any exception, including SystemExit, the job is retried and the worker continues.
+        """
+        Worker(self._transport, self._tasks, queue, handle).start()
+
+    def close(self) -> None:
+        """Interrupt jobs, and withdraw registrations and reports. Wait up to 10 s for that.
+
+        Call it before an orderly exit: a rollout treats any other exit as a crash. Afterwards, requests are no longer repeated,
+        and new locks and background work raise ClosedError.
+        """
+        self._tasks.close()
+        self._transport.close()
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
+        """Close the client. After a failure, keep its reports, so that a rollout notices the crash."""
+        self._tasks.crashed = bool(error.code) if isinstance(error, SystemExit) else isinstance(error, Exception)
+        self.close()

@@ -1,0 +1,114 @@
+import base64
+import json
+import random
+import re
+import ssl
+import threading
+import time
+import uuid
+from collections.abc import Mapping
+from http.client import HTTPException, HTTPMessage
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode, urlsplit
+
+from ._connections import Connections
+from ._errors import Error, RejectedError, UnavailableError, describe
+from ._timing import FINAL_RETRY, RETRY, TIMEOUT
+
+Query = Mapping[str, Any]
+
+_TRANSIENT = (502, 503, 504)
+_SECONDS_BY_UNIT = {"": 1, "ms": 0.001, "s": 1, "m": 60, "h": 3600}
+
+
+class Response(NamedTuple):
+    """A successful response."""
+
+    body: bytes
+    headers: HTTPMessage
+
+
+class Transport:
+    """Sends requests to /api/v1, and repeats them after transient failures."""
+
+    def __init__(self, url: str, user: str | None, ssl_context: ssl.SSLContext | None, closing: threading.Event) -> None:
+        self._connections = Connections(url, ssl_context)
+        self._root = urlsplit(url).path.rstrip("/") + "/api/v1/"
+        self._login = {"Authorization": "Basic " + base64.b64encode(user.encode()).decode()} if user else {}
+        self._closing = closing
+
+    def send(
+        self,
+        method: str,
+        path: str,
+        query: Query | None = None,
+        body: bytes | str | None = None,
+        *,
+        retry_for: float = RETRY,
+        timeout: float = TIMEOUT,
+        key: str | None = None,
+        final: bool = False,
+    ) -> Response:
+        """Send a request. All attempts have the same idempotency key. Unless it is final, close() ends the retries."""
+        query = query or {}
+        target = f"{self._root}{quote(path, safe='/%')}?{_encode(query)}"
+        content = body.encode() if isinstance(body, str) else body
+        headers = {**self._login, "Idempotency-Key": key or str(uuid.uuid4())}
+        timeout += _seconds(query.get("wait", 0))
+        cancel = threading.Event() if final else self._closing
+        deadline, pause = time.monotonic() + retry_for, 0.05
+        while True:
+            try:
+                return self._attempt(method, target, content, headers, timeout)
+            except UnavailableError:
+                if time.monotonic() >= deadline or cancel.wait(random.uniform(pause / 2, pause)):
+                    raise
+            pause = min(2 * pause, 0.5)
+
+    def send_final(self, method: str, path: str, query: Query | None = None, *, key: str | None = None) -> Response:
+        """Send a request that gives something up, and repeat it even while the client closes."""
+        return self.send(method, path, query, retry_for=FINAL_RETRY, key=key, final=True)
+
+    def close(self) -> None:
+        self._connections.close()
+
+    def _attempt(self, method: str, target: str, body: bytes | None, headers: dict[str, str], timeout: float) -> Response:
+        request = f"{method} {target.partition('?')[0]}"
+        try:
+            with self._connections.borrow(timeout) as connection:
+                connection.request(method, target, body, headers)
+                response = connection.getresponse()
+                content = response.read()
+        except (OSError, HTTPException) as cause:
+            raise UnavailableError(0, f"{request}: {describe(cause)}") from cause
+        if response.status >= 300:
+            raise _error(request, response.status, content)
+        return Response(content, response.headers)
+
+
+def path_of(*segments: str) -> str:
+    """Return a path whose segments may contain any character."""
+    return "/".join(quote(segment, safe="") for segment in segments)
+
+
+def _encode(query: Query) -> str:
+    given = {name: int(value) if isinstance(value, bool) else value for name, value in query.items() if value is not None}
+    return urlencode(given, doseq=True)
+
+
+def _seconds(duration: object) -> float:
+    """Convert a parameter such as 5 or "1m30s"."""
+    parts = re.findall(r"(\d*\.?\d+)(ms|s|m|h|)", str(duration))
+    return sum(float(number) * _SECONDS_BY_UNIT[unit] for number, unit in parts)
+
+
+def _error(request: str, status: int, body: bytes) -> Error:
+    try:
+        details = json.loads(body)
+        text = details["error"]
+        if details.get("grants"):
+            text += "; to permit it: " + " && ".join(details["grants"])
+    except (ValueError, KeyError, TypeError):  # the response of a load balancer, for example
+        details, text = {}, f"status {status} {body[:200].decode(errors='replace')}".strip()
+    kind = UnavailableError if status in _TRANSIENT else RejectedError
+    return kind(status, f"{request}: {text}", details)
