@@ -1,5 +1,5 @@
-# Everything requires only Go, except browser, compat, etcd-releases, helm, kubernetes, lint, monitoring and vm, which print what
-# they need, and release-upload.
+# Everything requires only Go, except browser, clients, compat, etcd-releases, helm, kubernetes, lint, monitoring, release and vm,
+# which print what they need, and release-upload. Without a JDK, packages omits the client for Java.
 
 # The one build configuration: that of the README, the tests, the benchmarks and the packages.
 export CGO_ENABLED := 0
@@ -33,7 +33,7 @@ RACE_PACKAGES = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTest
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
 RACE = -race -tags process,invariants,pebblegozstd $(RACE_PACKAGES)
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce release release-upload rename vm
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -52,7 +52,7 @@ vet: bin/staticcheck ## format, vet and staticcheck
 	bin/staticcheck -tags process ./...
 
 tools-test:
-	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./fulltier ./release ./rename
+	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./clients ./fulltier ./internal/... ./release ./rename
 
 bin/staticcheck: tools/go.mod
 	$(GO) build -C tools -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
@@ -105,23 +105,28 @@ proto: ## generate the Go code of our own .proto files
 console: ## build the web console from console/src into console/dist
 	$(GO) run -C tools ./bundle ../console/src ../console/dist
 
+lint: JAVAC = javac -J-XX:TieredStopAtLevel=1 --release 17 -encoding UTF-8 -Xlint:all -Werror
 lint: export PATH := $(CURDIR)/bin/python/bin:$(PATH)
-lint: .ci/lint/node_modules ## linters and type checkers for the web console and the examples; needs Node.js 20.11, ruff, mypy and JDK 17
-	.ci/lint/node_modules/.bin/eslint --config .ci/lint/eslint.config.js --max-warnings 0 --no-error-on-unmatched-pattern console examples test/browser .ci/lint
+lint: .ci/lint/node_modules ## linters and type checkers for the web console, the clients and the examples; needs Node.js 20.11, ruff, mypy and JDK 17
+	.ci/lint/node_modules/.bin/eslint --config .ci/lint/eslint.config.js --max-warnings 0 --no-error-on-unmatched-pattern clients console examples test/browser test/clients .ci/lint
 	node --no-warnings .ci/lint/types.js
-	.ci/lint/node_modules/.bin/tsc --project .ci/lint/tsconfig.examples.json
+	.ci/lint/node_modules/.bin/tsc --project .ci/lint/tsconfig.clients.json
 	@command -v ruff >/dev/null && command -v mypy >/dev/null || { \
 		echo "ruff and mypy are not installed. With conda-forge:"; \
 		echo "  micromamba create -y -p bin/python -c conda-forge mypy ruff"; exit 1; }
-	env ruff check --no-cache --target-version py310 --line-length 130 --select E,F,W,B examples
-	env mypy --strict --cache-dir bin/mypy-cache examples/python
-	javac --release 17 -Xlint:all -Werror -d bin/classes examples/java/*.java
+	env ruff check --no-cache --target-version py310 --line-length 130 --select E,F,W,B clients examples test/clients
+	env MYPYPATH=clients/python/src mypy --strict --python-version 3.10 --cache-dir bin/mypy-cache clients/python/src/kvorum examples/python test/clients/testdata
+	$(JAVAC) -Xdoclint:all/protected -d bin/classes/client $$(find clients/java/src -name '*.java')
+	$(JAVAC) -cp bin/classes/client -d bin/classes/programs examples/java/*.java test/clients/testdata/*.java
 
 .ci/lint/node_modules: .ci/lint/package-lock.json
 	npm ci --prefix .ci/lint --silent --no-audit --no-fund
 	@touch $@
 
-packages: ## what operators install, in dist: make packages PLATFORMS=linux/amd64,linux/arm64
+clients: ## only the packages of the clients for Python, Node and Java, in dist
+	$(GO) run -C tools ./clients -out ../dist
+
+packages: ## what operators install, and the clients, in dist: make packages PLATFORMS=linux/amd64,linux/arm64
 	$(PACKAGE) $(if $(VERSION),-version $(VERSION))
 
 release: ## the packages of a tagged commit, with a chart that names IMAGE: make release TAG=v1.2.3 IMAGE=registry.example.com/kvorum

@@ -29,9 +29,13 @@ jobs:
         with:
           go-version-file: .go-version
           cache: false # nothing from another run enters a release
+      - uses: actions/setup-java@v5 # for the client's jar
+        with:
+          distribution: temurin
+          java-version: "17"
       - name: Name the image
         run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV" # the name must be in lower case
-      - name: Build the packages, the image and the chart
+      - name: Build the packages, the clients, the image and the chart
         run: make release TAG="$GITHUB_REF_NAME" IMAGE="$IMAGE"
       - name: Upload them
         env:

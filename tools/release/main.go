@@ -1,5 +1,6 @@
 // Release builds what operators install: archives, packages for Debian and for systems with RPM, images for
-// containers, and the Helm chart. Two builds of the same commit are equal if the version of Go is the same.
+// containers, and the Helm chart. It also builds the clients for Python, Node and Java. Two builds of the same commit are equal
+// if the versions of Go and the JDK are the same.
 //
 //	go run -C tools ./release -out ../dist
 package main
@@ -12,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/kvorum/kvorum/tools/internal/clientpkg"
 )
 
 func main() {
@@ -26,7 +29,7 @@ func main() {
 		err = checkPublishable("..", *version, *image)
 	}
 	if err == nil {
-		err = release("..", *out, *version, *image, strings.Split(*platforms, ","))
+		err = release("..", *out, *version, *image, strings.Split(*platforms, ","), *publish)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "release:", err)
@@ -34,7 +37,7 @@ func main() {
 	}
 }
 
-func release(source, out, version, image string, platforms []string) error {
+func release(source, out, version, image string, platforms []string, publish bool) error {
 	r, err := readRevision(source, version)
 	if err != nil {
 		return err
@@ -50,6 +53,12 @@ func release(source, out, version, image string, platforms []string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
+
+	if err := clientpkg.Write(source, out, r.version); errors.Is(err, clientpkg.ErrNoJDK) && !publish {
+		fmt.Fprintln(os.Stderr, "release: omitting the", err)
+	} else if err != nil {
+		return err
+	}
 
 	b := builder{source: source, revision: r, share: filepath.Join(work, "share")}
 	if err := b.writeShare(filepath.Join(work, "host")); err != nil {
