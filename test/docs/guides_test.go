@@ -36,7 +36,7 @@ const (
 // commands as printed. The second has a secured cluster, and first creates the guide's users, whose grants must suffice.
 func TestGuides(t *testing.T) {
 	testenv.Full(t)
-	for _, program := range []string{"curl", "dig", "nginx", "python3", "node", "javac"} {
+	for _, program := range []string{"curl", "dig", "nginx", "python3", "node", "npm", "javac"} {
 		if _, err := exec.LookPath(program); err != nil {
 			testenv.Missing(t, "%s is not installed", program)
 		}
@@ -185,7 +185,7 @@ func (r *reader) runGo(t *testing.T, command string) {
 	}
 	cmd := exec.CommandContext(t.Context(), "go", strings.Fields(command)[1:]...)
 	for i, argument := range cmd.Args {
-		cmd.Args[i] = strings.Replace(argument, "$HOME/kvorum", source, 1)
+		cmd.Args[i] = strings.NewReplacer("$HOME/kvorum", source, "$PWD", r.work).Replace(argument)
 	}
 	cmd.Dir, cmd.Env = r.work, testenv.CallerEnviron()
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -1,3 +1,3 @@
-// Package services tests service discovery by HTTP, DNS and Consul's API, the heartbeats of large fleets, and the example
-// service in Python, Node and Java. In the campaign tier, it also tries other programs as clients, and measures the goals.
+// Package services tests service discovery by HTTP, DNS and Consul's API, and the heartbeats of large fleets. In the campaign
+// tier, it also tries other programs as clients, and measures the goals.
 package services

@@ -3,15 +3,26 @@ package cluster
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 )
 
-// issue returns the files of a server's certificate, which all accounts can read.
-func (c *Cluster) issue(addr string) (cert, key string) {
-	ip := netip.MustParseAddrPort(addr).Addr().AsSlice()
-	pair, dir := c.CA.Issue("server", func(leaf *x509.Certificate) { leaf.IPAddresses = []net.IP{ip} }), c.TempDir()
-	return WriteFile(c.t, dir, "cert.pem", string(pair.Cert)), WriteFile(c.t, dir, "key.pem", string(pair.Key))
+// issueCertificate writes the server's first certificate to files that all accounts can read.
+func (s *Server) issueCertificate() {
+	dir := s.c.TempDir()
+	s.cert, s.key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	s.RenewCertificate()
+}
+
+// RenewCertificate writes a new certificate and key to the server's files. It requires Options.Secure.
+func (s *Server) RenewCertificate() {
+	s.c.t.Helper()
+	ip := netip.MustParseAddrPort(s.Addr).Addr().AsSlice()
+	pair := s.c.CA.Issue("server", func(leaf *x509.Certificate) { leaf.IPAddresses = []net.IP{ip} })
+	Must(s.c.t, errors.Join(os.WriteFile(s.cert, pair.Cert, 0o644), os.WriteFile(s.key, pair.Key, 0o644)))
 }
 
 // TLS returns the configuration of a client, or nil without Options.Secure.

@@ -35,8 +35,8 @@ func (c *Cluster) Add(name string, flags ...string) *Member {
 	m.identity = harness.Member{Name: name, DataDir: m.DataDir, ClientURL: m.URL, PeerURL: "http://" + p.peer, AdvertisedPeerURL: m.PeerURL}
 	m.launch = func() run { return c.backend.launchMember(m) }
 	if c.CA != nil {
-		cert, key := c.issue(m.Addr)
-		m.Flags = append(m.Flags, "--cert-file="+cert, "--key-file="+key)
+		m.issueCertificate()
+		m.Flags = append(m.Flags, "--cert-file="+m.cert, "--key-file="+m.key)
 	}
 	if c.Options.Distant && m.Host != nil {
 		m.Host.SetDistance(roundTrip / 4) // it applies at both ends, in each direction

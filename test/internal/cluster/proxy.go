@@ -5,7 +5,6 @@ type Proxy struct {
 	Server
 
 	namespace string
-	cert, key string // files; empty without TLS
 }
 
 // StartProxy starts a proxy, and waits until it listens. The namespace may be empty. Flags require processes.
@@ -15,7 +14,7 @@ func (c *Cluster) StartProxy(namespace string, flags ...string) *Proxy {
 	p.Flags = append(p.Flags, flags...)
 	p.launch = func() run { return c.backend.launchProxy(p) }
 	if c.CA != nil {
-		p.cert, p.key = c.issue(p.Addr)
+		p.issueCertificate()
 	}
 	p.Start()
 	return p

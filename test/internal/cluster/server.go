@@ -19,6 +19,8 @@ type Server struct {
 	Flags []string     // of the next start; of two values for one flag, the later one counts
 	Host  *memnet.Host // only on virtual time
 
+	cert, key string // files; empty without TLS
+
 	c      *Cluster
 	launch func() run
 	run    run    // the latest one; nil before the first start

@@ -1,6 +1,6 @@
 //go:build process
 
-package services
+package clients
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,105 +16,52 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// TestExamples_KeepTheGuarantees runs the examples in Python, Node and Java together. Each phase continues with the state that
-// the previous one has left. It is not parallel, because the examples must renew their leases in real time.
-func TestExamples_KeepTheGuarantees(t *testing.T) {
-	testenv.Full(t)
-	began := time.Now()
-	phase := func(name string) { t.Logf("%3.0f s: %s", time.Since(began).Seconds(), name) }
-	s := newGreeters(t)
+// testFaults runs the examples together. Each phase continues with the state that the previous one has left.
+func testFaults(t *testing.T, languages []language) {
+	s := startGreeters(t, languages)
 	defer s.checkExclusion()
-	s.release("Hello", "").Ends(0, "")
-	s.start(s.Proxy.URL)
-	s.awaitHealthy("Hello")
 
-	phase("requests while leaders fail")
+	s.phase("requests while leaders fail")
 	s.requestWhileLeadersFail()
 
-	phase("bad releases")
+	s.phase("bad releases")
 	s.rejectBadReleases()
 
-	phase("a crash during a rollout")
+	s.phase("a crash during a rollout")
 	s.crashWithCandidate()
 
-	phase("special characters")
+	s.phase("special characters")
 	s.deliverSpecialCharacters()
 
-	phase("long jobs while leaders fail")
+	s.phase("long jobs while leaders fail")
 	names := s.startLongJobs("Renewed")
 	s.failLeaders(func() { s.awaitSteps(names, 20) })
 	s.requireRenewals(names)
 
-	phase("a dead proxy")
+	s.phase("a dead proxy")
 	s.takeOverFromDeadProxy(names)
 
-	phase("revoked locks and claims")
+	s.phase("revoked locks and claims")
 	s.revoke(s.startLongJobs("Revoked"))
 
-	phase("a lost store")
+	s.phase("a lost store")
 	s.loseStoreDuringRollout()
 
-	phase("a start without a proxy")
+	s.phase("a start without a proxy")
 	s.startFromCaches()
 
-	phase("lost responses")
+	s.phase("lost responses")
 	for _, g := range s.all {
 		s.request(g, "Ann")
 	}
 	s.requireOnce([]string{"Ann"}, "Back")
 
-	phase("an orderly stop")
+	s.phase("an orderly stop")
 	s.stopInOrder(s.startLongJobs("Stopped"))
-}
-
-// checkExclusion checks G4 for all the work that the examples have done.
-func (s *greeters) checkExclusion() {
-	for name, tokens := range s.journal.tokens() {
-		if !slices.IsSorted(tokens) {
-			s.t.Errorf("G4: a holder of %.20s has worked after its successor: tokens %v", name, slices.Compact(tokens))
-		}
-	}
-}
-
-func (s *greeters) awaitGreeting(want string) {
-	s.t.Helper()
-	for _, g := range s.all {
-		wait.For(s.t, fmt.Sprintf("%s to use the greeting %.20q", g.language, want), func() bool { return g.get("/") == want })
-	}
-}
-
-func (s *greeters) awaitReports(status string) {
-	s.t.Helper()
-	s.root.AwaitMatch("GET machines?prefix=/greeter/config/", `("status":"`+status+`".*){3}`)
-}
-
-func (s *greeters) resolvesAll(g *greeter) bool {
-	found := strings.Fields(g.get("/instances"))
-	isMissing := func(other *greeter) bool { return !slices.Contains(found, other.http.Addr()) }
-	return len(found) == len(s.all) && !slices.ContainsFunc(s.all, isMissing)
-}
-
-// awaitHealthy checks G8 and G9.
-func (s *greeters) awaitHealthy(greeting string) {
-	s.t.Helper()
-	s.awaitGreeting(greeting)
-	s.awaitReports("current")
-	s.root.AwaitMatch("GET services/greeter", `("status":"passing".*){3}`)
-	for _, g := range s.all {
-		wait.For(s.t, g.language+" to resolve all instances", func() bool { return s.resolvesAll(g) })
-	}
-}
-
-// request makes an example put a key and add a job.
-func (s *greeters) request(g *greeter, name string) {
-	if r := g.http.Send("POST /"+name, ""); r.Status != 200 {
-		s.t.Errorf("G7: %s responds with %d %s", g.language, r.Status, r.Body)
-	}
 }
 
 // requireOnce checks G2, G5 and G6, after each example has had one request for each name.
@@ -217,7 +163,7 @@ func (s *greeters) requireRenewals(names []string) {
 func (s *greeters) rejectBadReleases() {
 	for _, g := range s.all {
 		stages := "--stages machine=" + g.machine() + ":20s,100%"
-		s.release("", stages).Ends(1, "rolled back in stage 1.*without a reason") // the exception has no message
+		s.release("", stages).Ends(1, "rolled back in stage 1.*"+g.errorType) // the exception has no text
 		s.awaitHealthy("Hello")
 		s.release(strings.Repeat("o", 81), stages).Ends(1, "rolled back in stage 1.*the greeting is too long")
 		s.awaitHealthy("Hello")
@@ -232,7 +178,7 @@ func (s *greeters) crashWithCandidate() {
 		g.child.Kill()
 		cache, err := os.ReadFile(filepath.Join(s.dir, g.machine()+".cache"))
 		if err != nil || !strings.Contains(string(cache), "Hello") {
-			s.t.Errorf("%s has cached %q: %v", g.language, cache, err)
+			s.t.Errorf("%s has cached %q: %v", g.name, cache, err)
 		}
 	}
 	s.start(s.Proxy.URL)
@@ -240,7 +186,7 @@ func (s *greeters) crashWithCandidate() {
 	s.awaitHealthy("Hello")
 }
 
-// deliverSpecialCharacters promotes a good release, and then writes random values, because the Java example has its own JSON reader.
+// deliverSpecialCharacters promotes a good release, and then writes random values, because the Java client has its own JSON parser.
 func (s *greeters) deliverSpecialCharacters() {
 	const special = `"},\u0041 $1 <你好> 👋\`
 	s.release(special, "--stages 100% --observe 1s --wait").Ends(0, "")
@@ -280,7 +226,7 @@ func (s *greeters) takeOverFromDeadProxy(names []string) {
 	s.awaitGreeting("Hello")
 	for _, g := range s.all {
 		if !s.resolvesAll(g) {
-			s.t.Errorf("%s has forgotten the instances: %s", g.language, g.get("/instances"))
+			s.t.Errorf("%s has forgotten the instances: %s", g.name, g.get("/instances"))
 		}
 	}
 	s.Proxy.Start()
@@ -312,7 +258,7 @@ func (s *greeters) loseStoreDuringRollout() {
 	}
 	s.StartAll()
 	s.AwaitFormat()
-	s.EnableUsers(map[string][]string{cluster.Application: s.Options.Grants})
+	s.EnableUsers(users)
 	thaw()
 	s.awaitReports("failed")
 	s.awaitGreeting("Hello")
@@ -330,7 +276,7 @@ func (s *greeters) startFromCaches() {
 	for _, g := range s.all {
 		g.child.AwaitOutput(s.t, "keeping the configuration")
 		if strings.Contains(g.child.Log.String(), "rejected the configuration") {
-			s.t.Errorf("%s has passed the empty folder to the application", g.language)
+			s.t.Errorf("%s has passed the empty folder to the application", g.name)
 		}
 	}
 	s.awaitGreeting("Hello")
@@ -338,14 +284,15 @@ func (s *greeters) startFromCaches() {
 	s.awaitHealthy("Back")
 }
 
-// stopInOrder checks that SIGTERM leaves no instance, report, lock or claim, and costs no job an attempt.
+// stopInOrder checks that SIGTERM leaves no instance, report, lock or claim, and costs no job an attempt. Nor may the
+// lost responses to the takes of these jobs.
 func (s *greeters) stopInOrder(names []string) {
 	for _, g := range s.all {
 		g.child.Signal(syscall.SIGTERM)
 	}
 	for _, g := range s.all {
 		if code := g.child.ExitCode(s.t); code != g.exitCode {
-			s.t.Errorf("%s exits with code %d", g.language, code)
+			s.t.Errorf("%s exits with code %d", g.name, code)
 		}
 	}
 	s.root.Match("GET machines?prefix=/greeter/config/", "", 200, `"machines":\[\]`)

@@ -1,0 +1,201 @@
+//go:build process
+
+package clients
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/test/internal/cluster"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+// testPlannedWork checks G13 under traffic and during a rollout. Afterwards, it uses the same cluster for outages.
+func testPlannedWork(t *testing.T, languages []language) {
+	s := startGreeters(t, languages)
+	defer s.checkExclusion()
+	load := s.startTraffic()
+	defer load.stop()
+	rollout := release(s.root, "/greeter/config/", map[string]string{"greeting": "Planned"}, "--stages 100%:manual --observe 1s")
+	s.awaitGreeting("Planned")
+
+	for _, work := range []struct {
+		name string
+		do   func()
+	}{
+		{"renewed certificates", s.renewCertificates},
+		{"a rolling restart", s.restartMembers},
+		{"a transfer of leadership", func() { s.root.Run("move-leader " + s.Others(s.Leader())[0].Name) }},
+		{"a replaced member", s.replaceLeader},
+		{"a backup", func() { s.root.Run("snapshot save", filepath.Join(s.dir, "backup.db")) }},
+		{"a compaction", func() { s.root.Run("compaction " + s.root.Revision()) }},
+		{"the end of the rollout", func() {
+			wait.For(t, "the approval", func() bool {
+				code, _, _ := s.root.Try("release approve /greeter/config/")
+				return code == 0 || !rollout.Running()
+			})
+			rollout.Ends(0, "")
+		}},
+		{"a cutover", s.cutOver},
+	} {
+		s.phase(work.name)
+		work.do()
+		load.awaitProgress()
+	}
+	load.stop()
+	load.requireEachJobOnce()
+	s.awaitHealthy("Planned")
+
+	s.phase("a frozen proxy")
+	s.resolveAtFrozenProxy()
+	s.phase("a start without a cluster")
+	s.resolveWithoutCluster("Planned")
+}
+
+// traffic sends requests to the examples, and adds longer jobs that are dead if they lose an attempt.
+type traffic struct {
+	*greeters
+	stop   func()
+	rounds atomic.Int64
+
+	names []string // of the jobs; read it after stop
+}
+
+func (s *greeters) startTraffic() *traffic {
+	l := &traffic{greeters: s}
+	app := s.User()
+	producer := app.Client()
+	l.stop = sync.OnceFunc(cluster.Repeatedly(time.Second, func() {
+		var round sync.WaitGroup
+		for _, g := range s.all {
+			name := fmt.Sprint(len(l.names))
+			l.names = append(l.names, name)
+			round.Go(func() { s.request(g, name) })
+		}
+		round.Wait()
+		long := fmt.Sprintf("%012d", len(l.names))
+		l.names = append(l.names, long)
+		if _, err := producer.Enqueue(s.t.Context(), "greeter", []byte(long), &client.EnqueueOptions{Attempts: 1}); err != nil {
+			s.t.Errorf("G13: %v", err)
+		}
+		if r := app.Send("GET services/greeter?all", ""); r.Status == 200 && strings.Count(r.Body, `"status":"passing"`) != len(s.all) {
+			s.t.Errorf("G13: a registration is lost: %s", r.Body)
+		}
+		l.rounds.Add(1)
+	}))
+	return l
+}
+
+func (l *traffic) awaitProgress() {
+	l.t.Helper()
+	rounds, jobs := l.rounds.Load(), len(l.journal.tokens())
+	wait.For(l.t, "requests and jobs to continue", func() bool { return l.rounds.Load() >= rounds+2 && len(l.journal.tokens()) > jobs })
+}
+
+func (l *traffic) requireEachJobOnce() {
+	l.t.Helper()
+	l.root.Await("GET queues/greeter", `"waiting":0,"claimed":0,"delayed":0`)
+	l.root.Match("GET queues/greeter", "", 200, fmt.Sprintf(`"dead":0,"total":%d,`, len(l.names)))
+	l.root.Start("get /greeter/visitor -w json").Ends(0, fmt.Sprintf(`"version":%d,`, len(l.all)*int(l.rounds.Load())))
+	steps := l.journal.tokens()
+	for _, name := range l.names {
+		if len(steps[name]) != len(name) || len(l.journal.holders(name)) != 1 {
+			l.t.Errorf("G13: the job %s has run with the tokens %v", name, steps[name])
+		}
+	}
+}
+
+// renewCertificates waits until each server presents its new certificate.
+func (s *greeters) renewCertificates() {
+	servers := []*cluster.Server{&s.Proxy.Server}
+	for _, m := range s.Members {
+		servers = append(servers, &m.Server)
+	}
+	for _, server := range servers {
+		serial := func() string {
+			conn, err := tls.Dial("tcp", server.Addr, s.TLS())
+			cluster.Must(s.t, err)
+			defer conn.Close()
+			return conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
+		}
+		former := serial()
+		server.RenewCertificate()
+		wait.For(s.t, "the new certificate of "+server.Name, func() bool { return serial() != former })
+	}
+}
+
+func (s *greeters) restartMembers() {
+	for _, m := range s.Members {
+		m.Stop()
+		m.Start()
+		s.awaitVoters()
+	}
+}
+
+// replaceLeader removes a member, and adds an empty one at its address.
+func (s *greeters) replaceLeader() {
+	m := s.Leader()
+	m.Stop()
+	s.root.Run("member remove " + m.Name)
+	m.Erase()
+	m.Flags = slices.DeleteFunc(m.Flags, func(flag string) bool { return strings.HasPrefix(flag, "--initial-cluster=") })
+	m.Flags = append(m.Flags, "--join="+s.Others(m)[0].PeerURL)
+	m.Start()
+	s.awaitVoters()
+}
+
+// awaitVoters waits until the cluster can spare a member.
+func (s *greeters) awaitVoters() {
+	s.t.Helper()
+	s.root.AwaitMatch("GET cluster", `"working":3\b`)
+}
+
+// cutOver promotes a standby, which then gets the address of the first member.
+func (s *greeters) cutOver() {
+	source := slices.Clone(s.Members)
+	standby := s.AddStandby("standby", "--follow-user=root", "--follow-password="+cluster.Password, "--follow-cacert="+s.CAFile)
+	standby.Start()
+	wait.For(s.t, "the first copy", func() bool { return standby.User().Send("GET /readyz", "").Status == 200 })
+	s.root = standby.User().As("root")
+	s.root.Run("follow promote")
+	for _, m := range source {
+		m.Kill()
+	}
+	forward(s.t, source[0].Addr, standby.Addr)
+}
+
+// forward relays the TCP connections to one address to another, until the test ends.
+func forward(t *testing.T, from, to string) {
+	listener, err := net.Listen("tcp", from)
+	cluster.Must(t, err)
+	t.Cleanup(func() { listener.Close() })
+	pipe := func(dst, src net.Conn) {
+		_, _ = io.Copy(dst, src) // either side may end the connection
+		dst.Close()
+	}
+	go func() {
+		for {
+			in, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			out, err := net.Dial("tcp", to)
+			if err != nil {
+				in.Close()
+				continue
+			}
+			go pipe(in, out)
+			go pipe(out, in)
+		}
+	}()
+}
