@@ -40,8 +40,9 @@ func (s *server) heartbeat(ctx context.Context, r *heartbeatpb.Request) *heartbe
 	}
 
 	// A client whose heartbeat is declined checks all members, and moves its watchers. During an election, the load of hundreds
-	// that do so would cause the next one. So the heartbeat waits for a leader until the client would check anyway.
-	limited, cancel := context.WithDeadline(ctx, arrived.Add(interval.Duration()/3))
+	// that do so would cause the next one. So the heartbeat waits for a leader, and then renews its leases without any
+	// further request. If only this member is cut off, the client misses the response, and finds another one.
+	limited, cancel := context.WithDeadline(ctx, arrived.Add(interval.Patience()))
 	defer cancel()
 	if s.backend.Barrier(limited) != nil {
 		return response

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -31,7 +32,7 @@ func (p *Pool) monitor(e *Endpoint) {
 	for wait := probeDelay; wait == 0 || pause.For(p.ctx, wait); {
 		p.mu.Lock()
 		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
-		e.monitored, e.suspected = busy, false
+		e.monitored, e.suspected = busy, e.suspected && early > 0
 		p.mu.Unlock()
 		if !busy {
 			return
@@ -90,7 +91,7 @@ func (p *Pool) leaveLocked(e *Endpoint) {
 			return false
 		}
 		// After an outage, the members do not all recover at the same moment, and the first must not get all clients.
-		if !isSilent && time.Since(p.mu.outage) < 2*t.slackOf(c) {
+		if time.Since(p.mu.outage) < 2*t.slackOf(c) {
 			return false
 		}
 		return !c.needsNoLeader || isSilent
@@ -99,11 +100,19 @@ func (p *Pool) leaveLocked(e *Endpoint) {
 
 // nextProbeLocked returns when an endpoint has to be probed, unless a heartbeat shows before then that it works.
 func (p *Pool) nextProbeLocked(e *Endpoint) time.Time {
-	if e.suspected || e.failed {
-		return time.Time{}
-	}
 	t := p.timingLocked()
 	var next time.Time
+	if !e.suspected && !e.failed {
+		next = p.dueProbeLocked(e, t)
+	}
+	if paid := p.budget.Paid(); next.Before(paid) && p.leastSlackLocked(e) > 0 {
+		return paid // no call of the application waits for it
+	}
+	return next
+}
+
+// dueProbeLocked returns when the pending calls of an endpoint need a sign that it works.
+func (p *Pool) dueProbeLocked(e *Endpoint, t timing) (next time.Time) {
 	for c := range e.pending {
 		due := e.passed.Add(t.probeIntervalOf(c))
 		// A new call gets time to end.
@@ -128,6 +137,12 @@ func (p *Pool) examine(ctx context.Context, e *Endpoint) (failed *probe, leave b
 
 	p.mu.Lock()
 	isQueued := own.isRunning() && p.stateLocked(e) < silent // behind other traffic
+	if p.leastSlackLocked(e) > 0 {
+		// To an idle client, an overloaded cluster looks like a failed member. A probe costs twice as much as a heartbeat, so
+		// the probes of all clients would sustain the overload. The next one waits until the budget has recovered.
+		p.budget.Spend(0)
+		p.budget.Spend(0)
+	}
 	p.mu.Unlock()
 	if isQueued {
 		return nil, false
@@ -156,12 +171,14 @@ func (p *Pool) stillFails(ctx context.Context, e *Endpoint, other *probe) bool {
 func (p *Pool) findWorking(ctx context.Context, e *Endpoint, own *probe) *probe {
 	var others []*probe
 	p.mu.Lock()
-	isUrgent := p.leastSlackLocked(e) < probeInterval
-	for _, other := range p.mu.endpoints {
-		switch {
+	isUrgent, isAsked := p.leastSlackLocked(e) < probeInterval, false
+	for _, i := range rand.Perm(len(p.mu.endpoints)) {
+		switch other := p.mu.endpoints[i]; {
 		case other == e, !other.isHealthy():
+		case !isUrgent && isAsked: // one new probe suffices unless a second member has failed
 		case !isUrgent && time.Since(other.down) < p.budget.Interval().Duration(): // all clients would poll it during an election
 		default:
+			isAsked = other.probe == nil || other.probe.passed() // otherwise it is unlikely to pass
 			others = append(others, p.probeLocked(other))
 		}
 	}

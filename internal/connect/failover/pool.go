@@ -55,6 +55,7 @@ type Pool struct {
 		checked   wake.Notifier // notified when a check has another result than the one before
 		probed    wake.Notifier // notified when a probe ends
 		learners  learnerSeries
+		heartbeat pendingHeartbeat
 		outage    time.Time     // when a monitor last found no endpoint that works
 		spared    time.Time     // when considerSpare last opened a connection
 		ttl       time.Duration // see situation

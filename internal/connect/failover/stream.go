@@ -87,11 +87,10 @@ func (s *stream) SendMsg(m any) error {
 	if s.restarts() {
 		s.request = m
 	}
-	if r, ok := m.(*pb.WatchRequest); ok && r.RequestUnion == nil {
-		return s.ClientStream.SendMsg(m) // a heartbeat, which the member may delay; without a response, a probe falls due
-	}
 	s.pool.mu.Lock()
-	if s.call.waiting.IsZero() {
+	if r, ok := m.(*pb.WatchRequest); ok && r.RequestUnion == nil {
+		s.pool.mu.heartbeat = pendingHeartbeat{s.call, time.Now()} // the member may delay it; without a response, a probe falls due
+	} else if s.call.waiting.IsZero() {
 		s.pool.awaitResponseLocked(s.call)
 	}
 	s.pool.mu.Unlock()
@@ -130,6 +129,9 @@ func (s *stream) RecvMsg(m any) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.waiting, c.needsNoLeader = time.Time{}, s.rule == restartsList
+	if extension.GetResponse() != nil && p.mu.heartbeat.stream == c {
+		p.mu.heartbeat = pendingHeartbeat{}
+	}
 	if c.awaits == aRead {
 		p.mu.renewalsResent = 0
 	}
@@ -157,7 +159,7 @@ func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
 		p.budget.Observe(&heartbeatpb.Offer{Clients: r.Clients, IntervalMs: r.IntervalMs})
 		p.reportLocked(e, requestid.ParsePosition(r.Position))
-		e.passed, e.down = e.heard, time.Time{}
+		e.passed, e.down, e.failed, e.suspected = e.heard, time.Time{}, false, false
 	}
 }
 

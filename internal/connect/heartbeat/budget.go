@@ -71,6 +71,13 @@ func (b *Budget) Spend(limit time.Duration) time.Duration {
 	return delay - rand.N(delay/2+1)
 }
 
+// Paid returns the time at which the budget has recovered from all that was spent. It may be in the past.
+func (b *Budget) Paid() time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.spent
+}
+
 // Wait pauses for the result of Spend, and reports whether ctx is still active.
 func (b *Budget) Wait(ctx context.Context, limit time.Duration) bool {
 	if delay := b.Spend(limit); delay > 0 {

@@ -67,7 +67,7 @@ func (s *Stream) monitor(c *connection) {
 		}
 		s.mu.Lock()
 		// Heartbeats break the silence and advance the watchers, so the stream then sends no requests of its own.
-		timer.Reset(max(tick, s.mu.heartbeats.interval.Duration()))
+		timer.Reset(max(tick, s.mu.heartbeats.interval.Duration()*3/2))
 		if s.mu.heartbeats.confirmed {
 			s.mu.heartbeats.confirmed, untracked = false, 0
 		}

@@ -22,7 +22,7 @@
 //	RS1: a watcher receives each event once and in order, however often the connection breaks.
 //	RS2: a watcher is confirmed or rejected once, and keeps its ID.
 //	RS3: a progress notification advances a watcher only if its server is known to send it after the events.
-//	RS4: a connection on which the server has stopped responding is replaced after six seconds, or six of its
+//	RS4: a connection on which the server has stopped responding is replaced after six seconds, or nine of its
 //	     intervals of heartbeats if that is longer.
 package resume
 

@@ -3,6 +3,7 @@ package view
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -64,6 +65,11 @@ func (fd *feed) probeLoop() error {
 		last = time.Now()
 		if err := fd.probe(interval, periodic, n%lineageProbes == 0); err != nil {
 			return err
+		}
+		if time.Since(last) > 2*interval {
+			// An outage ends for all clients at once. If their heartbeats stayed in step, each round would overload the member.
+			spread := min(interval, fd.store.Budget.Interval().Duration()) * 3 / 4
+			last = time.Now().Add(rand.N(spread+1) - interval)
 		}
 		n++
 	}

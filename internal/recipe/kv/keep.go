@@ -26,8 +26,9 @@ type Keeper struct {
 	// Failed, if not nil, is called by Keep whenever a renewal is overdue or is going to be repeated.
 	Failed func(error)
 
-	remove    func()                    // nil without a holding
-	leases    []int64                   // of that holding
+	remove    func()  // nil without a holding
+	leases    []int64 // of that holding
+	isLost    bool
 	confirmed atomic.Pointer[time.Time] // when the last heartbeat that has renewed them was sent; may be nil
 }
 
@@ -38,6 +39,10 @@ func (k *Keeper) Drop() {
 		k.remove = nil
 	}
 }
+
+// IsLost reports whether the last call of Keep has found its holding expired or changed. After an outage, that is true for all
+// clients at once, and nothing is left to save by haste. So the owner should take a turn before its first request.
+func (k *Keeper) IsLost() bool { return k.isLost }
 
 // IsCarried reports whether heartbeats renew a holding that was intact at the last one.
 func (k *Keeper) IsCarried() bool { return k.remove != nil && k.Store.Holdings.AreCarried() }
@@ -53,7 +58,7 @@ func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan stru
 	if last := k.confirmed.Swap(nil); last != nil && last.After(h.Renewed) && slices.Equal(leases, k.leases) {
 		h.Renewed = *last
 	}
-	k.leases = leases
+	k.leases, k.isLost = leases, false
 	k.remove = k.Store.Holdings.Add(h, func(r heartbeat.Result) {
 		if r.Intact {
 			k.confirmed.Store(&r.Sent)
@@ -106,6 +111,7 @@ func (k *Keeper) await(
 				missed.Reset(k.untilMissed(h, sent))
 				failures = 0
 			case ctx.Err() != nil, !failover.Transient(err):
+				k.isLost = err == errExpired
 				return
 			default:
 				k.report(err)
@@ -115,6 +121,7 @@ func (k *Keeper) await(
 		case r := <-results:
 			if !r.Intact {
 				k.Drop() // the leases may now belong to another process
+				k.isLost = true
 				return
 			}
 			if !suffices(r) {

@@ -271,6 +271,10 @@ func (a *Agent) beat(ctx context.Context) {
 	keeper := kv.Keeper{Store: a.conn.Store, Failed: func(err error) { logChange(unavailable, err) }}
 	defer keeper.Drop()
 	for ctx.Err() == nil {
+		store, endTurn := a.conn.Store, func() {}
+		if keeper.IsLost() && !a.isFailing() {
+			store, endTurn = store.WithoutTurns(), store.AwaitTurn(ctx)
+		}
 		select {
 		case <-a.wake: // this heartbeat includes that change
 		default:
@@ -282,8 +286,9 @@ func (a *Agent) beat(ctx context.Context) {
 		interval, sent, budget := r.TTL/3, time.Now(), a.conn.Store.Budget
 		// Two hung members must leave time to try a third before the lease ends. A longer timeout relies on the pool
 		// to leave a hung member.
-		store := a.conn.Store.WithCallTimeout(a.conn.Store.BackgroundTimeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
+		store = store.WithCallTimeout(store.BackgroundTimeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
 		result, err := services.Heartbeat(failover.Background(ctx), store, &r)
+		endTurn()
 		if ctx.Err() != nil {
 			return
 		}
@@ -328,6 +333,12 @@ func (a *Agent) beat(ctx context.Context) {
 		case <-time.After(interval):
 		}
 	}
+}
+
+func (a *Agent) isFailing() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.failing != "" || a.mu.stopping
 }
 
 func (a *Agent) retriesRejection() bool { return a.options.KeepTrying && a.tried.Err() != nil }

@@ -104,6 +104,10 @@ func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Dura
 	var confirmed time.Time // of the last renewal; zero unless only the reports have changed since the last attempt
 	r.endTurn = store.AwaitTurn(ctx)
 	for ctx.Err() == nil {
+		if r.keeper.IsLost() && r.endTurn == nil {
+			wake.Up(r.wake)
+			r.awaitChange(ctx, store, nil) // no report is stored
+		}
 		reports := r.current()
 		if slices.ContainsFunc(reports, machines.Report.HasFailed) { // if that cannot be written, the machine must fall silent
 			r.keeper.Drop()
