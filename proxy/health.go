@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
@@ -43,6 +44,7 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	h.pacer.Book(time.Now())
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(failover.ProxyTrailer, "true"))
 	_ = grpc.SetTrailer(ctx, h.pacer.Offer().Trailer())
 	return h.now(), nil
 }

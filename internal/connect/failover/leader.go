@@ -4,10 +4,15 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"google.golang.org/grpc/metadata"
 )
 
-// LeaderTrailer is present in the response to a health check if the member leads.
-const LeaderTrailer = "kvorum-leader"
+// These trailers are present in the response to a health check if the server has that role.
+const (
+	LeaderTrailer = "kvorum-leader"
+	ProxyTrailer  = "kvorum-proxy"
+)
 
 // leaderMemory is how long a pool relies on that trailer.
 const leaderMemory = 10 * time.Second
@@ -25,10 +30,12 @@ func PreferLeader(ctx context.Context) context.Context {
 	return context.WithValue(ctx, leaderKey{}, true)
 }
 
-func (p *Pool) observeLeader(e *Endpoint, leads bool) {
+// observeRole records the trailer of a health check, which is empty if that has reached no server.
+func (p *Pool) observeRole(e *Endpoint, trailer metadata.MD) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if leads {
+	e.isProxy = trailer[ProxyTrailer] != nil
+	if trailer[LeaderTrailer] != nil {
 		p.mu.leader = knownLeader{e, time.Now()}
 	} else if p.mu.leader.endpoint == e {
 		p.mu.leader = knownLeader{}

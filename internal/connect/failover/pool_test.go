@@ -38,9 +38,10 @@ type member struct {
 	end    <-chan struct{}
 
 	frozen, cutOff atomic.Bool
-	hungDisk       atomic.Bool  // only probes get a response
-	unconfirmed    atomic.Bool  // probes that ask for a quorum get no response
-	behind         atomic.Bool  // it fails the probes that ask whether it has caught up
+	hungDisk       atomic.Bool // only probes get a response
+	unconfirmed    atomic.Bool // probes that ask for a quorum get no response
+	behind         atomic.Bool // it fails the probes that ask whether it has caught up
+	isProxy        atomic.Bool
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
 	lineageID atomic.Uint64               // the history that probes report
@@ -69,6 +70,9 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	}
 	if isProbe {
 		m.probes.Add(1)
+		if m.isProxy.Load() {
+			s.SetTrailer(metadata.Pairs(ProxyTrailer, "true"))
+		}
 		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.lineageID.Load(), Offset: m.offset.Load()}.String()))
 		s.SetTrailer((&heartbeatpb.Offer{IntervalMs: m.interval.Load()}).Trailer())
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}

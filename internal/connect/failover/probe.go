@@ -221,7 +221,7 @@ func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (
 	if err == nil {
 		p.budget.Observe(heartbeatpb.OfferOf(trailer))
 	}
-	p.observeLeader(ctx.Value(pinKey{}).(pin).endpoint, trailer[LeaderTrailer] != nil)
+	p.observeRole(ctx.Value(pinKey{}).(pin).endpoint, trailer)
 	switch {
 	case status.Code(err) == codes.Unimplemented:
 		return position, nil

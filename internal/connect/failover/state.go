@@ -19,6 +19,7 @@ type evidence struct {
 	roundTrip time.Duration // a decaying maximum of the durations of health checks
 	lineageID uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
 	reported  time.Time     // when it last passed or returned a position
+	isProxy   bool          // the last response had ProxyTrailer
 
 	// From the checks of a proxy.
 	discovered bool   // its address was not configured
@@ -103,8 +104,9 @@ const (
 // callLimit returns the time after which a call is overdue, or false if it may take any time.
 //
 // A read may be long, and a watch may be silent, so their duration alone means nothing. They have a limit only while the
-// endpoint passes some health checks and not others, since it may treat calls alike. A write always has one, because it can
-// also be lost between two members.
+// endpoint passes some health checks and not others, since it may treat calls alike. A write has one at any member, because it
+// can also be lost between two members. A proxy sends those copies itself. Copies from its client would only do harm: if the proxy
+// finally rejected a write that it has held, as in a cutover, the client could not tell whether a copy was executed.
 func (e *evidence) callLimit(awaits expectation, t timing, now time.Time) (_ time.Duration, exists bool) {
 	loses := now.Sub(e.overtaken) < lossMemory
 	holds := now.Sub(e.recovered) < lossMemory && t.copiesAfterRefusal // a member without a leader holds calls
@@ -114,6 +116,8 @@ func (e *evidence) callLimit(awaits expectation, t timing, now time.Time) (_ tim
 		return eventBase + roundTrips*e.roundTrip, loses
 	case awaits == aRead:
 		return limit, loses || holds
+	case e.isProxy && !loses:
+		return 0, false
 	case loses || holds:
 		return min(limit, writeLimit), true
 	}

@@ -180,3 +180,16 @@ func TestWrite_RenewsThePositionAfterAnIdleTime(t *testing.T) {
 		}
 	})
 }
+
+func TestWrite_StaysCertainWhileAProxyHoldsIt(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		proxy := c.members[0]
+		proxy.isProxy.Store(true)
+		c.reportLineage()
+		proxy.work.Store(int64(4 * time.Second))
+		proxy.refusal.Store(fault.NoSpace)
+		if err := c.putOnce(); err != rpctypes.ErrNoSpace || proxy.calls.Load() != 1 {
+			t.Errorf("after %d attempts: %v", proxy.calls.Load(), err)
+		}
+	})
+}
