@@ -114,7 +114,7 @@ func (p *Pool) nextProbeLocked(e *Endpoint) time.Time {
 // dueProbeLocked returns when the pending calls of an endpoint need a sign that it works.
 func (p *Pool) dueProbeLocked(e *Endpoint, t timing) (next time.Time) {
 	for c := range e.pending {
-		due := e.passed.Add(t.probeIntervalOf(c))
+		due := e.lastSignFor(c.assigned).Add(t.probeIntervalOf(c))
 		// A new call gets time to end.
 		if earliest := c.assigned.Add(probeDelay + t.slackOf(c)/2); due.Before(earliest) {
 			due = earliest

@@ -41,7 +41,7 @@ type member struct {
 	hungDisk       atomic.Bool // only probes get a response
 	unconfirmed    atomic.Bool // probes that ask for a quorum get no response
 	behind         atomic.Bool // it fails the probes that ask whether it has caught up
-	isProxy        atomic.Bool
+	isProxy, leads atomic.Bool
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
 	lineageID atomic.Uint64               // the history that probes report
@@ -72,6 +72,8 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 		m.probes.Add(1)
 		if m.isProxy.Load() {
 			s.SetTrailer(metadata.Pairs(ProxyTrailer, "true"))
+		} else if m.leads.Load() {
+			s.SetTrailer(metadata.Pairs(LeaderTrailer, "true"))
 		}
 		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.lineageID.Load(), Offset: m.offset.Load()}.String()))
 		s.SetTrailer((&heartbeatpb.Offer{IntervalMs: m.interval.Load()}).Trailer())

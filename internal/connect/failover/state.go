@@ -5,8 +5,9 @@ import "time"
 // evidence is what a pool has observed at an endpoint. The rest of the package only records it; the functions of this file
 // draw the conclusions, and read no clock.
 type evidence struct {
-	heard    time.Time // when a call or probe last succeeded
-	timedOut time.Time // when a call last reached its deadline
+	heard     time.Time // when a call or probe last succeeded
+	committed time.Time // when a write with an ID last succeeded after more than probeDelay
+	timedOut  time.Time // when a call last reached its deadline
 
 	// From probes, and from the heartbeats that replace them.
 	passed    time.Time     // when it was last shown to work
@@ -28,6 +29,18 @@ type evidence struct {
 }
 
 func (e *evidence) isHealthy() bool { return e.problem == "" }
+
+// lastSignFor returns when the endpoint was last shown to work, for a call that was sent at a time.
+//
+// In a busy cluster each write takes long enough to cause a probe, although its predecessor has just shown more than a probe can.
+// So that write counts as one. A quick write does not, since a client that needs no probes notices a failure sooner. Nor does a
+// write count for the calls that it has overtaken, which a balancer may have sent to another member.
+func (e *evidence) lastSignFor(sent time.Time) time.Time {
+	if e.committed.After(e.passed) && !sent.Before(e.committed) {
+		return e.committed
+	}
+	return e.passed
+}
 
 // state is a pool's judgment of an endpoint. Lower is better.
 type state int

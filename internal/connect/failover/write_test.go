@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // reportHistory makes all members support request IDs, and lets the pool survey them and learn that.
@@ -190,6 +191,28 @@ func TestWrite_StaysCertainWhileAProxyHoldsIt(t *testing.T) {
 		proxy.refusal.Store(fault.NoSpace)
 		if err := c.putOnce(); err != rpctypes.ErrNoSpace || proxy.calls.Load() != 1 {
 			t.Errorf("after %d attempts: %v", proxy.calls.Load(), err)
+		}
+	})
+}
+
+func TestSlowWrites_ReplaceProbesAndStillLeaveAFrozenMemberInASecond(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		for _, m := range c.members {
+			m.interval.Store(pace.IntervalMax.Milliseconds())
+			m.work.Store(int64(300 * time.Millisecond))
+		}
+		c.members[0].leads.Store(true)
+		c.reportLineage()
+		_, before := c.received()
+		failed := c.failures(put)
+		// In these nine seconds, the pool renews its position twice at each member.
+		if _, probes := c.received(); failed > 0 || probes-before > 2*3+1 {
+			t.Errorf("%d failures and %d probes", failed, probes-before)
+		}
+		c.members[0].frozen.Store(true)
+		began := time.Now()
+		if err := c.putOnce(); err != nil || time.Since(began) > 1400*time.Millisecond {
+			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
 }
