@@ -121,7 +121,7 @@ var actions = []action{
 	{name: "compact-recorded", do: func(w *world, _ string, _ time.Duration) { w.compactRecorded() }, planned: true, evidence: "compaction"},
 	{name: "pod", do: runPod, planned: true},
 	{name: "restart-program", targets: programNames, do: restartProgram, planned: true},
-	{name: "planned-cutover", do: cutOverInOrder, planned: true, fits: allowsCutover, manual: true}, // see the known limits in docs/reference/failures.md
+	{name: "planned-cutover", do: cutOverInOrder, planned: true, fits: allowsPlannedCutover},
 
 	{name: seriesAction, targets: []string{"3"}, do: releaseSeries, manual: true},
 }

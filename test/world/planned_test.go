@@ -60,6 +60,15 @@ func (g *generator) plan(names []string) {
 			add(name, actionNamed(name).targets)
 		}
 	}
+	if len(names) == 0 && allowsPlannedCutover(g.schedule) && g.chance(25) {
+		add("planned-cutover", nil)
+	}
+}
+
+// allowsPlannedCutover keeps a cutover within the conditions of G13. Those exclude an HTTP/2 balancer. And with distant members, the
+// promotion alone takes the five seconds that a command waits.
+func allowsPlannedCutover(s schedule) bool {
+	return allowsCutover(s) && !s.has(withHTTP2Balancer) && !s.has(withDistance)
 }
 
 // unnoticed breaks G13 in a planned run, unless err is nil.

@@ -12,7 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	faults "github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/test/internal/model"
 )
 
@@ -42,6 +44,7 @@ type watchProtocol interface {
 // A session is a user of a protocol, whose requests are checked.
 type session struct {
 	*process
+	user     string
 	protocol protocol
 	client   model.Client
 }
@@ -51,7 +54,7 @@ func (p *process) newSession(user string, via protocol) session {
 	if web, ok := via.(interface{ serverName() string }); ok {
 		name += " through " + web.serverName()
 	}
-	return session{p, via, model.Client{Name: name, Protocol: via.name(), Access: p.w.accessOf(user)}}
+	return session{p, user, via, model.Client{Name: name, Protocol: via.name(), Access: p.w.accessOf(user)}}
 }
 
 func (s session) generator(g *generation, random *rand.Rand) *model.Generator {
@@ -72,7 +75,10 @@ func (s session) sendOne(running context.Context, random *rand.Rand, generate fu
 	if result == nil {
 		s.logf("%v: %v", o, err)
 		// A generated renewal bypasses the layer of the client that repeats it.
-		if _, isRenewal := c.request.(*pb.LeaseKeepAliveRequest); s.protocol.name() == "client" && !isRenewal && running.Err() == nil {
+		_, isRenewal := c.request.(*pb.LeaseKeepAliveRequest)
+		// The generator knows no quotas, so the careless team reaches its own without any planned work.
+		isOverQuota := s.user == carelessName && (coord.Is(err, faults.LeaseQuota) || coord.Is(err, faults.NoSpace))
+		if s.protocol.name() == "client" && !isRenewal && !isOverQuota && running.Err() == nil {
 			s.w.unnoticed(fmt.Errorf("%v: %w", o, err))
 		}
 		pause.For(ctx, 200*time.Millisecond) // or else errors that come at once would multiply the load
