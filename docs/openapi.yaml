@@ -1294,11 +1294,11 @@ paths:
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with all these tags.}
       responses:
         "200":
-          description: The list in the requested format. For prometheus, it is an array of target groups.
+          description: The response for format=json.
           headers:
             Kvorum-Revision: {schema: {type: integer, format: int64}, description: The value of since for the next request.}
             Kvorum-Stale: {schema: {type: integer, format: int64}, description: 'The age of a stale list, in seconds.'}
-          content: {application/json: {schema: {oneOf: [{$ref: '#/components/schemas/ServicesSummaryList'}, {type: array, items: {$ref: '#/components/schemas/ServicesTargetGroup'}}]}}}
+          content: {application/json: {schema: {$ref: '#/components/schemas/ServicesSummaryList'}}}
         "429":
           description: The limit polled-ranges is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -1319,11 +1319,11 @@ paths:
         - {name: all, in: query, schema: {type: boolean}, description: Include instances that get no traffic.}
       responses:
         "200":
-          description: The list in the requested format. For prometheus, it is an array of target groups.
+          description: The response for format=json.
           headers:
             Kvorum-Revision: {schema: {type: integer, format: int64}, description: The value of since for the next request.}
             Kvorum-Stale: {schema: {type: integer, format: int64}, description: 'The age of a stale list, in seconds.'}
-          content: {application/json: {schema: {oneOf: [{$ref: '#/components/schemas/ServicesInstanceList'}, {type: array, items: {$ref: '#/components/schemas/ServicesTargetGroup'}}]}}, text/plain: {schema: {type: string}}}
+          content: {application/json: {schema: {$ref: '#/components/schemas/ServicesInstanceList'}}}
         "429":
           description: The limit polled-ranges is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -2401,12 +2401,6 @@ components:
         revision: {type: integer, format: int64}
         services: {type: array, items: {$ref: '#/components/schemas/ServicesSummary'}}
         stale: {type: boolean}
-    ServicesTargetGroup:
-      type: object
-      required: [targets, labels]
-      properties:
-        labels: {type: object, additionalProperties: {type: string}, description: '__meta_kvorum_service, _id, _status, _tags and _meta_KEY.'}
-        targets: {type: array, items: {type: string}, description: The address of one instance.}
     Session:
       type: object
       required: [auth, user, roles, console]

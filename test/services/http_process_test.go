@@ -27,7 +27,7 @@ func TestHTTP_InstanceLifecycle(t *testing.T) {
 			200, `"passing"`)
 		resolves(n, "web", "NOERROR 10.0.0.1 10.0.0.2")
 		n.Want("GET services/web?format=text&tag=us", "", 200, "10.0.0.2:80\n")
-		n.Want("GET services?format=prometheus", "", 200, `"__meta_kvorum_meta_v":"2"`)
+		n.Want("GET /api/v1/services?format=prometheus", "", 200, `"__meta_kvorum_meta_v":"2"`)
 		n.Want("GET /v1/catalog/services", "", 200, `{"web":["eu","us"]}`)
 		n.Want("GET /v1/health/service/web?passing&tag=eu", "", 200, `"Address":"10.0.0.1"`)
 

@@ -40,7 +40,7 @@ type Route struct {
 
 	Name, Summary string
 	Tag           string         // groups related routes; see Tagged
-	Returns       any            // a value of the response's type, or a []any of several; []byte for any bytes; nil for status 204
+	Returns       any            // a value of the response's type; []byte for any bytes; nil if the status is 204
 	Headers       []Parameter    // headers of a successful response
 	Statuses      map[int]string // the meaning of each status that is specific to the route
 	Details       any            // a value of the type of Error.Details, if its errors have any

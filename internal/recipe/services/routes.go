@@ -28,10 +28,7 @@ func (m *Module) Routes() []coord.Route {
 		listHeaders = []coord.Parameter{
 			coord.PollRevision, coord.Integer(staleHeader, "The age of a stale list, in seconds."),
 		}
-		listStatuses = map[int]string{
-			200: "The list in the requested format. For prometheus, it is an array of target groups.",
-			429: "The limit polled-ranges is reached.",
-		}
+		listStatuses = map[int]string{200: "The response for format=json.", 429: "The limit polled-ranges is reached."}
 
 		reads, writes = needs(grant.Read), needs(grant.ReadWrite)
 	)
@@ -40,7 +37,7 @@ func (m *Module) Routes() []coord.Route {
 		{
 			Pattern: "GET /api/v1/services", Name: "listServices", Summary: "List the services",
 			Parameters: []coord.Parameter{coord.Since, coord.Wait, coord.Text("format", "json or prometheus."), tag},
-			Serve:      m.getServices, Returns: []any{summaryList{}, []targetGroup{}}, Headers: listHeaders, Statuses: listStatuses,
+			Serve:      m.getServices, Returns: summaryList{}, Headers: listHeaders, Statuses: listStatuses,
 			Consistency: coord.Cached,
 		},
 		{
@@ -49,8 +46,8 @@ func (m *Module) Routes() []coord.Route {
 				name, coord.Since, coord.Wait, coord.Text("format", "json, text or prometheus."), tag,
 				coord.Boolean("all", "Include instances that get no traffic."),
 			},
-			Serve: m.getService, Needs: reads, Returns: []any{instanceList{}, []targetGroup{}, "text"},
-			Headers: listHeaders, Statuses: listStatuses, Consistency: coord.Cached,
+			Serve: m.getService, Needs: reads, Returns: instanceList{}, Headers: listHeaders, Statuses: listStatuses,
+			Consistency: coord.Cached,
 		},
 		{
 			Pattern: "PUT " + instance, Name: "register", Summary: "Register an instance, or send its heartbeat",
@@ -406,8 +403,8 @@ func formatService(l listing, format string, tags []string, all bool) any {
 }
 
 type targetGroup struct {
-	Targets []string          `json:"targets" doc:"The address of one instance."`
-	Labels  map[string]string `json:"labels" doc:"__meta_kvorum_service, _id, _status, _tags and _meta_KEY."`
+	Targets []string          `json:"targets"`
+	Labels  map[string]string `json:"labels"`
 }
 
 // prometheusTargets returns the format of Prometheus's http_sd. It includes instances that get no traffic, because

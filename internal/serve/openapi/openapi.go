@@ -188,30 +188,13 @@ func responseOf(types *schemas, r *coord.Route, status int, meaning string) resp
 
 // contentOf describes a body that has the type of a value.
 func contentOf(types *schemas, value any) object {
-	switch value := value.(type) {
-	case []any:
-		return alternativesOf(types, value)
+	switch value.(type) {
 	case []byte:
 		return object{"application/octet-stream": object{"schema": &schema{Type: "string", Format: "binary"}}}
 	case description:
 		return object{contentType: object{"schema": &schema{Type: "string"}}}
 	}
 	return object{"application/json": object{"schema": types.of(reflect.TypeOf(value))}}
-}
-
-// alternativesOf describes a body that has the type of one of several values. A string stands for plain text.
-func alternativesOf(types *schemas, values []any) object {
-	asJSON := &schema{}
-	content := object{"application/json": object{"schema": asJSON}}
-	for _, value := range values {
-		described := types.of(reflect.TypeOf(value))
-		if _, isText := value.(string); isText {
-			content["text/plain"] = object{"schema": described}
-		} else {
-			asJSON.OneOf = append(asJSON.OneOf, described)
-		}
-	}
-	return content
 }
 
 var parameterSchemas = map[coord.Kind]*schema{

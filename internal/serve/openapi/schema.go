@@ -16,7 +16,6 @@ import (
 type schema struct {
 	Ref         string             `yaml:"$ref,omitempty"`
 	AllOf       []*schema          `yaml:"allOf,omitempty"`
-	OneOf       []*schema          `yaml:"oneOf,omitempty"`
 	Type        string             `yaml:",omitempty"`
 	Format      string             `yaml:",omitempty"`
 	Nullable    bool               `yaml:",omitempty"`

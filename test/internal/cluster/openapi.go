@@ -83,15 +83,6 @@ func checkDescribed(t testing.TB, request string, r Response) {
 
 func checkFields(t testing.TB, where string, value any, schema node) {
 	t.Helper()
-	if alternatives, ok := schema["oneOf"].([]any); ok { // an object and an array
-		_, isArray := value.([]any)
-		schema = nil
-		for _, alternative := range alternatives {
-			if described := below(node{"": alternative}, ""); isArray == (described["type"] == "array") {
-				schema = described
-			}
-		}
-	}
 	if schema == nil {
 		t.Fatalf("%s is not described", where)
 	}
