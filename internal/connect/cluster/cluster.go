@@ -52,6 +52,7 @@ type Conn struct {
 	login  *coord.Login // nil without a user
 
 	lackedService atomic.Pointer[time.Time] // see PrefersGRPC
+	longPolls     atomic.Int64              // see AdmitLongPoll
 
 	running sync.WaitGroup // goroutines that end when Client is closed
 }

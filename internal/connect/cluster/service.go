@@ -11,6 +11,9 @@ const (
 
 	// lackMemory is how long a client uses HTTP after a server has lacked a gRPC service.
 	lackMemory = 10 * time.Second
+
+	// longPollsMax leaves room for other calls where a connection is limited to 100 streams, the least that RFC 9113 recommends.
+	longPollsMax = 64
 )
 
 // PrefersGRPC reports whether a request that has both a gRPC method of kvorum's own and an HTTP route should use the former. A position
@@ -24,3 +27,16 @@ func (c *Conn) PrefersGRPC(ctx context.Context) bool {
 
 // NoteLackOfService records that a server has rejected such a method as unimplemented.
 func (c *Conn) NoteLackOfService() { c.lackedService.Store(new(time.Now())) }
+
+// AdmitLongPoll reports whether another gRPC call may wait for an event. If so, the caller must call end after it.
+//
+// Load balancers limit the streams of a connection, nginx to 128 by default, and gRPC opens no second one. Beyond that limit, all
+// calls of the client would queue behind those that wait, including its renewals and health checks.
+func (c *Conn) AdmitLongPoll() (end func(), ok bool) {
+	end = func() { c.longPolls.Add(-1) }
+	if c.longPolls.Add(1) > longPollsMax {
+		end()
+		return nil, false
+	}
+	return end, true
+}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
@@ -21,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // send makes a request by gRPC, or by HTTP where that service is missing. A rejection is an *apiclient.Error in both cases.
@@ -34,9 +36,28 @@ func send(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) 
 	return byHTTP()
 }
 
+// sendLongPoll is send for a request that waits. It uses HTTP, which has a connection for each request, if many are waiting already.
+func sendLongPoll(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) error {
+	if end, ok := conn.AdmitLongPoll(); ok {
+		defer end()
+	} else if err := byHTTP(); StatusOf(err) != http.StatusNotFound { // a server may have its HTTP API disabled
+		return err
+	}
+	return send(ctx, conn, byGRPC, byHTTP)
+}
+
+// urgent returns a context whose gRPC calls a server admits even if the program's large writes have used up the memory of their
+// connection. Otherwise those could delay a renewal until its claim has expired.
+func urgent(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
+}
+
 // asRejection turns the rejection by a server into the error that its route would have caused.
 func asRejection(err error) error {
 	s := coord.StatusOf(err)
+	if strings.HasPrefix(s.Message(), "grpc: too much request data is pending") { // a route reports that as transient
+		return &apiclient.Error{Response: apiclient.Response{Status: http.StatusServiceUnavailable}, Message: s.Message(), Code: codes.Unavailable}
+	}
 	if !strings.HasPrefix(s.Message(), "kvorum: ") && !strings.HasPrefix(s.Message(), "etcdserver: ") {
 		return err
 	}
@@ -62,7 +83,7 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 	if !id.isRepetition {
 		id.text = requestid.New()
 	}
-	ctx = failover.PreferLeader(ctx)
+	ctx = urgent(failover.PreferLeader(ctx))
 	timeout := wait + w.Conn.Timeout
 	byGRPC := func() error {
 		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, requestid.Header, id.text), timeout)
@@ -104,7 +125,11 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 		}
 		return nil
 	}
-	err := send(ctx, w.Conn, byGRPC, byHTTP)
+	request := send
+	if wait > 0 {
+		request = sendLongPoll
+	}
+	err := request(ctx, w.Conn, byGRPC, byHTTP)
 	id.isRepetition = failover.Transient(err) || (err != nil && ctx.Err() != nil)
 	return j, err
 }
@@ -113,7 +138,7 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 func (w *Worker) onClaim(
 	ctx context.Context, j *Job, byGRPC func(context.Context, queue.Receipt) error, byHTTP apiclient.Request,
 ) (r apiclient.Response, _ error) {
-	ctx = failover.PreferLeader(ctx)
+	ctx = urgent(failover.PreferLeader(ctx))
 	byHTTP.Path, byHTTP.Idempotent = "queues/"+w.Queue+"/claims/"+j.receipt+byHTTP.Path, true
 	byHTTP.Timeout = min(w.Conn.Timeout, w.TTL/3) // leaves time for another member before the claim expires
 	err := send(ctx, w.Conn, func() error {
