@@ -40,6 +40,7 @@ type Client struct {
 	clientv3.Watcher
 
 	conn      *cluster.Conn
+	login     login
 	resolvers sync.Map // *resolver by the name of its service
 	panicked  panicFlag
 
@@ -69,7 +70,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{KV: conn.KV, Lease: conn.Lease, Watcher: conn.Watcher, conn: conn}
+	c := &Client{KV: conn.KV, Lease: conn.Lease, Watcher: conn.Watcher, conn: conn, login: loginOf(cfg)}
 	c.open, c.close = context.WithCancelCause(conn.Ctx())
 	return c, nil
 }

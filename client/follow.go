@@ -202,7 +202,7 @@ func (f *Folder[T]) startFromCache(ctx context.Context) bool {
 const deniedInterval = 5 * time.Second
 
 func (f *Folder[T]) run(ctx context.Context, c *Client) {
-	source := release.Folder{Store: c.conn.Store, Prefix: f.prefix, Timeout: c.conn.Timeout}
+	source := release.Folder{Store: c.conn.Store, Prefix: f.prefix, Timeout: c.conn.Timeout, MayRead: c.mayRead(f.prefix)}
 	machine := release.Machine{Name: f.options.Machine, Tags: f.options.Tags, Target: filepath.Base(os.Args[0]) + " " + f.prefix}
 	handler := release.Handler{
 		Apply: f.apply, ApplyTimeout: f.options.ApplyTimeout, Accepted: f.save,

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/release"
@@ -139,12 +140,28 @@ func TestUserWithoutGrantsOnReleases_CausesNoDenial(t *testing.T) {
 		for _, u := range []cluster.User{c.User(), c.User().ViaProxy("")} {
 			u.WithInput("pool: " + c.Admin().Revision()).Run("apply /c/")
 			u.Run("sync /c/ --once", c.TempDir())
+			_, err := client.Follow[map[string]string](t.Context(), u.Client(), "/c/", nil)
+			cluster.Must(t, err)
 		}
 		c.Admin().Run("release stages /c/ 1")
 		c.User().WithInput("pool: 0").Exits(int(exit.Permission), "--releases /c/", "apply /c/")
-		time.Sleep(3 * time.Second)
+		time.Sleep(70 * time.Second) // Follow looks for a new grant each minute
 		if text, err := os.ReadFile(log); !strings.Contains(string(text), "/c/pool") || strings.Contains(string(text), "PermissionDenied") {
 			t.Errorf("the audit log is %s: %v", text, err)
 		}
+	})
+}
+
+// Such a proxy hides the grant from the user.
+func TestStages_ApplyInANamespaceWithinAGrant(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{Secure: true, Grants: []string{"readwrite --prefix /teams/"}}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User().ViaProxy("/teams/shop/")
+		u.WithInput("pool: 1").Run("apply /c/ -m first")
+		u.Start("sync /c/ --report --machine agent", c.TempDir())
+		_, err := client.Follow(t.Context(), u.Client(), "/c/", &client.FollowOptions[map[string]string]{Machine: "program"})
+		cluster.Must(t, err)
+		time.Sleep(2 * time.Second)
+		u.Run("release stages /c/ machine=agent,machine=program --observe 1s")
+		u.WithInput("pool: 2").Exits(0, "applied by 2 of 2 machines", "apply /c/")
 	})
 }

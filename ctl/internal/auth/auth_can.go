@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 )
 
 func authCanCommand(a *cli.App) *cobra.Command {
@@ -42,7 +43,7 @@ which a permission is missing. It does not matter whether the keys exist.`,
 			if err != nil {
 				return err
 			}
-			asked := rights.RangeOf(key, end)
+			asked := permission.RangeOf(key, end)
 			if asked.To != "" && asked.To <= asked.From {
 				return exit.BadArgsf("the range is empty: its end must be greater than its key")
 			}
@@ -115,7 +116,7 @@ func (v verdict) output() printer.Output {
 }
 
 // rightsOf finds out whether a user has a right, from its roles, as the server does.
-func rightsOf(ctx context.Context, s *cli.Session, user string, right authpb.Permission_Type, asked rights.Range) (verdict, error) {
+func rightsOf(ctx context.Context, s *cli.Session, user string, right authpb.Permission_Type, asked permission.Range) (verdict, error) {
 	held, err := rights.HeldBy(ctx, pb.NewAuthClient(s.Store.Conn), user)
 	if errors.Is(err, rpctypes.ErrUserNotFound) {
 		return verdict{}, &exit.Failure{Code: exit.NotFound, Err: err, Hint: cli.UserNotFoundHint}
@@ -130,14 +131,14 @@ func rightsOf(ctx context.Context, s *cli.Session, user string, right authpb.Per
 	for _, needed := range []struct {
 		verb      string
 		other     authpb.Permission_Type
-		permitted []rights.Permission
+		permitted []permission.Permission
 	}{{"read", authpb.WRITE, held.Read}, {"write", authpb.READ, held.Write}} {
 		if right == needed.other {
 			continue
 		}
 		roles, gap := asked.CoveredBy(needed.permitted)
 		if gap != nil {
-			return verdict{Roles: []string{}, Missing: needed.verb + " " + gap.String()}, nil
+			return verdict{Roles: []string{}, Missing: needed.verb + " " + rights.Describe(*gap)}, nil
 		}
 		v.Roles = append(v.Roles, roles...)
 	}

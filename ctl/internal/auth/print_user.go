@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 )
 
 // changeOutput returns the output of a command whose response contains only a header.
@@ -189,7 +190,7 @@ func permissions(p *printer.Printer, all []*authpb.Permission) {
 func permissionRows(all []*authpb.Permission) (rows [][]string) {
 	for _, permitted := range all {
 		key, end := permitted.GetKey(), permitted.GetRangeEnd()
-		keys := rights.RangeOf(key, end).String()
+		keys := rights.Describe(permission.RangeOf(key, end))
 		if len(key) > 0 && string(end) == clientv3.GetPrefixRangeEnd(string(key)) {
 			keys = "prefix " + printer.Excerpt(key)
 		}

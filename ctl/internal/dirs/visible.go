@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 )
 
 // show reads a file or directory, and prints it. Of a directory that the user may read only in part, it prints that part.
@@ -115,7 +116,7 @@ func (r reader) hasGrantBelow(ctx context.Context, directory string) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.session.Timeout)
 	defer cancel()
 	held, err := rights.HeldBy(ctx, pb.NewAuthClient(r.session.Store.Conn), r.session.User(ctx))
-	isBelow := func(p rights.Permission) bool { return strings.HasPrefix(p.Keys.From, below(directory)) }
+	isBelow := func(p permission.Permission) bool { return strings.HasPrefix(p.Keys.From, below(directory)) }
 	return err == nil && slices.ContainsFunc(held.Read, isBelow)
 }
 

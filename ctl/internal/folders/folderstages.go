@@ -120,7 +120,7 @@ func describeStages(prefix string, s release.FolderStages) string {
 // names its source.
 func (f *releaseFlags) inherit(ctx context.Context, s *cli.Session, prefix, source string) (err error) {
 	f.folder = releasesOf(s, prefix)
-	f.folder.MayRead = s.MayRead()
+	f.folder.MayRead = s.MayRead(prefix)
 	if f.hasChosen {
 		return nil
 	}

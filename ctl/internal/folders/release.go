@@ -121,7 +121,7 @@ func (r releaseReader) failedMachines(ctx context.Context) (names []string) {
 }
 
 func mayReadReports(ctx context.Context, s *cli.Session, prefix string) bool {
-	return s.MayRead()(ctx, machines.Root+prefix)
+	return s.MayRead(release.Root+prefix)(ctx, machines.Root+prefix)
 }
 
 func releaseListCommand(a *cli.App) *cobra.Command {

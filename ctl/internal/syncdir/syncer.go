@@ -83,7 +83,11 @@ func (s *syncer) prepare() (err error) {
 
 // follow updates the files, and again after each change.
 func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
-	s.session, s.follower.MayRead = session, session.MayRead()
+	var followed []string
+	for _, j := range s.jobs {
+		followed = append(followed, j.prefixes...)
+	}
+	s.session, s.follower.MayRead = session, session.MayRead(followed...)
 	s.shell = &shell{output: s.cmd.ErrOrStderr(), logf: s.logf, timeout: s.timeout, capture: s.report}
 	defer s.shell.close()
 	var wg sync.WaitGroup

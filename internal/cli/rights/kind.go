@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
@@ -62,7 +63,7 @@ func (k Kind) Select(name string, isPrefix bool, warnings io.Writer) (Selection,
 	s.Subject.arguments += " --prefix"
 	for _, root := range k.roots {
 		s.Prefixes = append(s.Prefixes, root+name)
-		s.Subject.Ranges = append(s.Subject.Ranges, PrefixRange(root+name))
+		s.Subject.Ranges = append(s.Subject.Ranges, permission.PrefixRange(root+name))
 	}
 	return s, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
@@ -20,7 +21,7 @@ import (
 // A Subject is the keys that one "role grant-permission" covers.
 type Subject struct {
 	Title  string // such as "service web"
-	Ranges []Range
+	Ranges []permission.Range
 
 	arguments string // the arguments that select the subject in "role grant-permission"
 	guess     bool   // the needed keys are unknown; Ranges is a superset
@@ -29,11 +30,13 @@ type Subject struct {
 // Service returns the subject for the keys of a service.
 func Service(name string) Subject {
 	key, end := services.Range(name)
-	return named("service", name, Range{key, end})
+	return named("service", name, permission.Range{From: key, To: end})
 }
 
 // Queue returns the subject for the keys of a queue.
-func Queue(name string) Subject { return named("queue", name, PrefixRange(queue.PrefixOf(name))) }
+func Queue(name string) Subject {
+	return named("queue", name, permission.PrefixRange(queue.PrefixOf(name)))
+}
 
 // Lock returns the subject for the keys of a lock or election.
 func Lock(name string) Subject {
@@ -41,13 +44,13 @@ func Lock(name string) Subject {
 	if name == "" { // --lock does not accept it
 		return Prefix(entries)
 	}
-	return named("lock", name, PrefixRange(entries), PrefixRange(clients))
+	return named("lock", name, permission.PrefixRange(entries), permission.PrefixRange(clients))
 }
 
 // Reports returns the subject for the reports of the machines that follow a folder, or one below it.
 func Reports(folder string) Subject {
 	return Subject{
-		Title: "reports of " + cmp.Or(folder, "all folders"), Ranges: []Range{PrefixRange(machines.Root + folder)},
+		Title: "reports of " + cmp.Or(folder, "all folders"), Ranges: []permission.Range{permission.PrefixRange(machines.Root + folder)},
 		arguments: machines.Subject(folder).Arguments(""),
 	}
 }
@@ -55,7 +58,7 @@ func Reports(folder string) Subject {
 // Releases returns the subject for the releases of a folder, and of those below it.
 func Releases(folder string) Subject {
 	return Subject{
-		Title: "releases of " + folder, Ranges: []Range{PrefixRange(release.Root + folder)},
+		Title: "releases of " + folder, Ranges: []permission.Range{permission.PrefixRange(release.Root + folder)},
 		arguments: release.Subject(folder).Arguments(""),
 	}
 }
@@ -67,27 +70,27 @@ func SomeReports() Subject {
 	return s
 }
 
-func named(kind, name string, ranges ...Range) Subject {
+func named(kind, name string, ranges ...permission.Range) Subject {
 	return Subject{Title: kind + " " + name, Ranges: ranges, arguments: grant.Subject{}.Named("--"+kind, name).Arguments("")}
 }
 
 // Key returns the subject for one key.
-func Key(key string) Subject { return Keys(RangeOf([]byte(key), nil)) }
+func Key(key string) Subject { return Keys(permission.RangeOf([]byte(key), nil)) }
 
 // Prefix returns the subject for all keys with a prefix.
-func Prefix(prefix string) Subject { return Keys(PrefixRange(prefix)) }
+func Prefix(prefix string) Subject { return Keys(permission.PrefixRange(prefix)) }
 
 // Keys returns the subject for a range.
-func Keys(r Range) Subject {
-	s := Subject{Ranges: []Range{r}}
+func Keys(r permission.Range) Subject {
+	s := Subject{Ranges: []permission.Range{r}}
 	switch {
-	case r.To == "" && r.From <= lowestKey:
+	case r.To == "" && r.From <= permission.LowestKey:
 		s.Title, s.arguments = "whole store", grant.Prefix("").Arguments("")
-	case r.To == r.From+lowestKey:
+	case r.To == r.From+permission.LowestKey:
 		s.Title, s.arguments = "key "+r.From, grant.Key(r.From).Arguments("")
 	case r.To == "":
 		s.Title, s.arguments = "keys from "+r.From, "--from-key "+grant.Key(r.From).Arguments("")
-	case r == PrefixRange(r.From):
+	case r == permission.PrefixRange(r.From):
 		s.Title, s.arguments = "prefix "+r.From, grant.Prefix(r.From).Arguments("")
 	default:
 		s.Title, s.arguments = "keys from "+r.From+" up to "+r.To, grant.Range(r.From, r.To).Arguments("")
@@ -136,7 +139,7 @@ func List(s Subject) Need { return Need{subject: s, listing: true} }
 // ForOps returns the needs of requests, other than transactions.
 func ForOps(ops ...clientv3.Op) (needs []Need) {
 	for _, op := range ops {
-		needs = append(needs, Need{subject: Keys(RangeOf(op.KeyBytes(), op.RangeBytes())), write: !op.IsGet()})
+		needs = append(needs, Need{subject: Keys(permission.RangeOf(op.KeyBytes(), op.RangeBytes())), write: !op.IsGet()})
 	}
 	return needs
 }
@@ -182,4 +185,17 @@ func (n Need) Advice(program, user, role string) string {
 // Command returns the command line that grants a need of Read or Write to a role, or to a placeholder if role is empty.
 func (n Need) Command(program, role string) string {
 	return grant.Command(program, cmp.Or(role, grant.AnyRole), n.permission(), n.subject.arguments)
+}
+
+// Describe describes a range for people.
+func Describe(r permission.Range) string {
+	switch {
+	case r.To == r.From+permission.LowestKey:
+		return printer.Excerpt([]byte(r.From))
+	case r.To == "" && r.From <= permission.LowestKey:
+		return "all keys"
+	case r.To == "":
+		return "from " + printer.Excerpt([]byte(r.From)) + " on"
+	}
+	return fmt.Sprintf("[%s, %s)", printer.Excerpt([]byte(r.From)), printer.Excerpt([]byte(r.To)))
 }

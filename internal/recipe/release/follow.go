@@ -121,7 +121,7 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	}
 	follower := Follower{
 		Targets: []*Target{t}, Machine: m.Name, Tags: m.Tags, Settle: DefaultSettle, Failed: p.failed, Reported: p.reported,
-		HasPanicked: h.HasPanicked,
+		HasPanicked: h.HasPanicked, MayRead: f.MayRead,
 	}
 	if err := follower.Prepare(); err != nil {
 		return err

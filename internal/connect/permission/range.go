@@ -1,10 +1,9 @@
-package rights
+// Package permission reads the permissions of a user, and compares them with ranges of keys.
+package permission
 
 import (
 	"cmp"
-	"fmt"
 
-	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
@@ -20,18 +19,18 @@ type Range struct{ From, To string }
 
 // PrefixRange returns the range of all keys with a prefix.
 func PrefixRange(prefix string) Range {
-	return RangeOf([]byte(cmp.Or(prefix, lowestKey)), []byte(coord.PrefixEnd(prefix)))
+	return RangeOf([]byte(cmp.Or(prefix, LowestKey)), []byte(coord.PrefixEnd(prefix)))
 }
 
-// lowestKey is the first possible key. As the end of a range in the v3 API, it means that the range has no end.
-const lowestKey = "\x00"
+// LowestKey is the first possible key. As the end of a range in the v3 API, it means that the range has no end.
+const LowestKey = "\x00"
 
 // RangeOf returns the range of a request or a permission of the v3 API.
 func RangeOf(key, end []byte) Range {
 	switch string(end) {
 	case "":
 		return Range{string(key), string(key) + "\x00"}
-	case lowestKey:
+	case LowestKey:
 		return Range{From: string(key)}
 	}
 	return Range{string(key), string(end)}
@@ -66,17 +65,4 @@ func (r Range) CoveredBy(permitted []Permission) (roles []string, gap *Range) {
 			return roles, nil
 		}
 	}
-}
-
-// String describes the range for people.
-func (r Range) String() string {
-	switch {
-	case r.To == r.From+"\x00":
-		return printer.Excerpt([]byte(r.From))
-	case r.To == "" && r.From <= lowestKey:
-		return "all keys"
-	case r.To == "":
-		return "from " + printer.Excerpt([]byte(r.From)) + " on"
-	}
-	return fmt.Sprintf("[%s, %s)", printer.Excerpt([]byte(r.From)), printer.Excerpt([]byte(r.To)))
 }

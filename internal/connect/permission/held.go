@@ -1,0 +1,52 @@
+package permission
+
+import (
+	"context"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
+)
+
+// Held is the roles and permissions of a user.
+type Held struct {
+	Roles       []string
+	Read, Write []Permission
+}
+
+// HeldBy reads the permissions of a user. Every user may read its own.
+func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) {
+	u, err := auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: user})
+	if err != nil {
+		return Held{}, rpctypes.Error(err)
+	}
+	h := Held{Roles: u.Roles}
+	for _, name := range u.Roles {
+		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})
+		if err != nil && !coord.Is(err, rpctypes.ErrRoleNotFound) { // a built-in role need not exist
+			return Held{}, rpctypes.Error(err)
+		}
+		for _, permitted := range role.GetPerm() {
+			p := Permission{name, RangeOf(permitted.GetKey(), permitted.GetRangeEnd())}
+			if permitted.GetPermType() != authpb.WRITE {
+				h.Read = append(h.Read, p)
+			}
+			if permitted.GetPermType() != authpb.READ {
+				h.Write = append(h.Write, p)
+			}
+		}
+	}
+	return h, nil
+}
+
+// IsRoot reports whether the user may do everything.
+func (h Held) IsRoot() bool { return slices.Contains(h.Roles, grant.RootName) }
+
+func (h Held) reads(prefix string) bool {
+	_, gap := PrefixRange(prefix).CoveredBy(h.Read)
+	return gap == nil || h.IsRoot()
+}
