@@ -27,7 +27,7 @@ func TestSync_SyncsBeforeItRenames(t *testing.T) {
 	dir := t.TempDir()
 	template := "--template=" + writeFile(t, t.TempDir(), "t", `{{key "a"}}`) + ":" + dir + "/conf"
 	steps := []struct{ pattern, name string }{
-		{`openat\(.*kvorum-run", O_WRONLY`, "mark"},
+		{`(fsetxattr\(.*"user\.kvorum\.run|openat\(.*kvorum-run", O_WRONLY)`, "mark"},
 		{`write\(.*\.kvorum-(new|staged)-`, "write"},
 		{`fsync\(.*\.kvorum-(new|staged)-`, "sync-file"},
 		{`fsync\(`, "sync-dir"},
@@ -35,7 +35,7 @@ func TestSync_SyncsBeforeItRenames(t *testing.T) {
 		{`rename.*\.kvorum\.yaml"`, "rename-state"},
 		{`rename`, "rename"},
 		{`execve\(.*: reload`, "reload"},
-		{`unlinkat\(.*kvorum-run"`, "unmark"},
+		{`(fremovexattr\(.*"user\.kvorum\.run|unlinkat\(.*kvorum-run")`, "unmark"},
 	}
 	const state = "write sync-file rename-state sync-dir"
 	for target, want := range map[string]string{
@@ -48,7 +48,7 @@ func TestSync_SyncsBeforeItRenames(t *testing.T) {
 		n.Run("put /c/a 2")
 		log := t.TempDir() + "/log"
 		p := cluster.Launch(t, exec.Command("strace", slices.Concat(
-			[]string{"-f", "-y", "-s", "500", "-o", log, "-e", "trace=%file,write,fsync,syncfs"},
+			[]string{"-f", "-y", "-s", "500", "-o", log, "-e", "trace=%file,write,fsync,syncfs,fsetxattr,fremovexattr"},
 			[]string{program.Current(t)}, args,
 			[]string{"--endpoints=" + n.Addr(), "--command-timeout=1m", "--dial-timeout=1m"})...))
 		if code := p.ExitCode(); code != 0 {

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
@@ -61,7 +63,9 @@ func awaitReloaded(t *testing.T, dir string) {
 	t.Helper()
 	wait.For(t, "the reload command to end", func() bool {
 		marks, _ := filepath.Glob(dir + "/*.kvorum-run")
-		return len(marks) == 0
+		attributes := make([]byte, 4096)
+		n, _ := unix.Listxattr(dir, attributes) // the file system may have none
+		return len(marks) == 0 && !strings.Contains(string(attributes[:max(n, 0)]), "user.kvorum.run")
 	})
 }
 

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/folder"
@@ -206,10 +203,9 @@ func (j *job) commit(changes []change) error {
 	due := j.marked()
 	if !due && j.reload != "" {
 		first := j.outputs[0]
-		if err := cmp.Or(first.makeTree(), first.replacer().Touch(first.mark())); err != nil {
+		if err := cmp.Or(first.makeTree(), first.mark().set()); err != nil {
 			return err
 		}
-		_ = durable.SyncDir(filepath.Dir(first.mark())) // a file system without it fails when the files are written
 	}
 	var err error
 	for _, c := range changes {
@@ -227,12 +223,9 @@ func (j *job) commit(changes []change) error {
 	return err
 }
 
-func (j *job) marked() bool {
-	_, err := os.Lstat(j.outputs[0].mark())
-	return err == nil && j.reload != ""
-}
+func (j *job) marked() bool { return j.reload != "" && j.outputs[0].mark().exists() }
 
-func (j *job) unmark() error { return j.outputs[0].replacer().Remove(j.outputs[0].mark()) }
+func (j *job) unmark() error { return j.outputs[0].mark().remove() }
 
 // commandError is the failure of a check or reload command.
 type commandError struct{ text string }

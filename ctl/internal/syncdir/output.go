@@ -22,9 +22,8 @@ import (
 // An output is a directory or a file that a job writes.
 type output interface {
 	path() string
-	mark() string  // the file that exists while the reload command has to run
+	mark() mark
 	missing() bool // something that it has written was deleted
-	replacer() durable.Replacer
 	undo(*folder.Vault) folder.Undo
 	tree() string    // the directory that a service reads
 	makeTree() error // creates it if it is missing
@@ -87,13 +86,12 @@ type directory struct {
 }
 
 func (d *directory) path() string  { return d.name }
-func (d *directory) mark() string  { return filepath.Join(d.name, ".kvorum-run") }
+func (d *directory) mark() mark    { return mark{d.access, d.name, ""} }
 func (d *directory) missing() bool { return d.written != nil && folder.Missing(d.name, *d.written) }
 func (d *directory) discard()      { d.next = update{} }
 
-func (d *directory) replacer() durable.Replacer { return d.access }
-func (d *directory) tree() string               { return d.name }
-func (d *directory) makeTree() error            { return d.access.MkdirAll(d.name) }
+func (d *directory) tree() string    { return d.name }
+func (d *directory) makeTree() error { return d.access.MkdirAll(d.name) }
 
 func (d *directory) undo(v *folder.Vault) folder.Undo { return v.Directory(d.access, d.name) }
 
@@ -172,9 +170,8 @@ type file struct {
 	within   *directory // the job's directory, if the file lies in it
 }
 
-func (f *file) path() string               { return f.name }
-func (f *file) replacer() durable.Replacer { return f.access }
-func (f *file) tree() string               { return filepath.Dir(durable.Resolve(f.name)) }
+func (f *file) path() string { return f.name }
+func (f *file) tree() string { return filepath.Dir(durable.Resolve(f.name)) }
 
 func (f *file) undo(v *folder.Vault) folder.Undo { return v.File(f.access, f.name) }
 
@@ -204,9 +201,7 @@ func relative(dir, name string) string {
 	return ""
 }
 
-func (f *file) mark() string {
-	return filepath.Join(filepath.Dir(f.name), "."+filepath.Base(f.name)+".kvorum-run")
-}
+func (f *file) mark() mark { return mark{f.access, filepath.Dir(f.name), filepath.Base(f.name)} }
 
 func (f *file) missing() bool {
 	_, err := os.Stat(f.name)
