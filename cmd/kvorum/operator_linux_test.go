@@ -24,6 +24,10 @@ func TestSnapshotSave_WritesToPipes(t *testing.T) {
 	term.run(`mkfifo pipe && { kvorum snapshot save pipe & } && timeout 60 cmp pipe file.db && wait $! && test -p pipe`)
 	term.run(`kvorum backup now && kvorum backup download - >downloaded.db && kvorum snapshot status downloaded.db`)
 	term.expect(`kvorum snapshot save - -w json`, "cannot have both")
+	term.expect(`timeout -s KILL 60 timeout 1 kvorum snapshot save pipe; echo exit $?`, "exit 124") // it has no reader
+	term.expect(`kvorum snapshot save - | kvorum snapshot status /dev/stdin`, "it is a pipe")
+	term.expect(`kvorum snapshot restore pipe --data-dir new`, "it is a pipe")
+	term.expect(`kvorum snapshot restore backups --data-dir new`, "kvorum restore")
 }
 
 func TestRestore_ReadsOneBackupFile(t *testing.T) {

@@ -69,7 +69,7 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 	if err := bootstrap.CheckStopped(o.DataDir); err != nil {
 		return r, err
 	}
-	if info, err := os.Stat(o.From.Location); err == nil && info.Mode().IsRegular() {
+	if info, err := os.Stat(o.From.Location); err == nil && !info.IsDir() {
 		return o.fromFile(ctx, info.ModTime())
 	}
 	d, err := newDownload(ctx, o)

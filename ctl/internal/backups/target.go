@@ -1,6 +1,8 @@
 package backups
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -71,19 +73,8 @@ func (t target) messages() io.Writer {
 // write writes the snapshot. A file gets its name only once it is complete and on disk. It is always private, and
 // inherits nothing from a file that another user may have put there.
 func (t target) write(content func(io.Writer) error) error {
-	if t.stdout {
-		return content(t.cmd.OutOrStdout())
-	}
-	if t.inPlace {
-		file, err := os.OpenFile(t.name, os.O_WRONLY, 0)
-		if err != nil {
-			return &exit.Failure{Code: exit.IO, Err: err}
-		}
-		err = content(file)
-		if info, _ := file.Stat(); err == nil && info != nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeCharDevice) == 0 {
-			err = file.Sync()
-		}
-		return errors.Join(err, file.Close())
+	if t.stdout || t.inPlace {
+		return t.stream(content)
 	}
 	created, warning := false, ""
 	err := durable.WriteFile(t.name, ".part", func(file *os.File) error {
@@ -97,4 +88,42 @@ func (t target) write(content func(io.Writer) error) error {
 		fmt.Fprintln(t.cmd.ErrOrStderr(), "Warning:", warning)
 	}
 	return err
+}
+
+// stream writes to standard output, a pipe or a device. Opening and writing block while the reader is missing or stuck, and
+// cannot be interrupted. So another goroutine does both, and a signal abandons it, which ends the process.
+func (t target) stream(content func(io.Writer) error) error {
+	ctx := t.cmd.Context()
+	r, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { r.CloseWithError(ctx.Err()) })()
+	copied := make(chan error, 1)
+	go func() {
+		err := t.copyFrom(r)
+		r.CloseWithError(err)
+		copied <- err
+	}()
+	err := content(w)
+	w.Close()
+	select {
+	case copyErr := <-copied:
+		return cmp.Or(ctx.Err(), copyErr, err)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (t target) copyFrom(r io.Reader) error {
+	if t.stdout {
+		_, err := io.Copy(t.cmd.OutOrStdout(), r)
+		return err
+	}
+	file, err := os.OpenFile(t.name, os.O_WRONLY, 0)
+	if err != nil {
+		return &exit.Failure{Code: exit.IO, Err: err}
+	}
+	_, err = io.Copy(file, r)
+	if info, _ := file.Stat(); err == nil && info != nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeCharDevice) == 0 {
+		err = file.Sync()
+	}
+	return errors.Join(err, file.Close())
 }

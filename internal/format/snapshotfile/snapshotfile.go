@@ -41,6 +41,13 @@ const (
 
 // Open returns the snapshot in a file. It checks the format, but not the content.
 func Open(ctx context.Context, name string, o Options) (File, error) {
+	switch info, err := os.Stat(name); { // before the open, which blocks at a pipe
+	case err != nil, info.Mode().IsRegular():
+	case info.IsDir():
+		return File{}, fmt.Errorf(`%s: it is a directory: name one file, or give it to "kvorum restore"`, name)
+	default:
+		return File{}, fmt.Errorf("%s: it is a pipe or a device: copy its content to a file first", name)
+	}
 	file, err := os.Open(name)
 	if err != nil {
 		return File{}, err
