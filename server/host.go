@@ -32,11 +32,11 @@ const (
 func (s *Server) settleHost(ctx context.Context, start *bootstrap.Start) error {
 	derived, id := s.Settings.DerivedHost(), start.Identity
 	unrecorded := id.Host == "" && start.HasData() && id.Started && !id.Restored // its last run had --host or an earlier version
-	if derived == "" || (!unrecorded && netaddr.IsLocal(derived)) {
+	if derived == "" || (!unrecorded && hasAddress(derived)) {
 		return nil
 	}
 	stored := restore.Examine([]string{start.Dir})[0] // without readable data, the other members are those of the join
-	w := hostWaiter{recorded: derived, isLocal: netaddr.IsLocal, log: s.log}
+	w := hostWaiter{recorded: derived, isLocal: hasAddress, log: s.log}
 	advertisesHost := !s.Settings.IsSet("listen-peer-urls") && !s.Settings.IsSet("initial-advertise-peer-urls")
 	if hosts := hostsOf(stored.PeerURLs); unrecorded && advertisesHost && len(hosts) > 0 &&
 		net.ParseIP(hosts[0]) != nil && !loopback.Only(stored.PeerURLs...) {
@@ -55,6 +55,21 @@ func (s *Server) settleHost(ctx context.Context, start *bootstrap.Start) error {
 		s.reloaded.Store(s.configured)
 	}
 	return err
+}
+
+// hasAddress reports whether this machine has an IP address. That it can listen there is no proof, because machines with
+// floating addresses allow any (ip_nonlocal_bind). But it must also be able to connect from that address. Nothing is sent.
+func hasAddress(host string) bool {
+	ip, dialer := net.ParseIP(host), net.Dialer{}
+	if ip.To4() != nil { // the default source is the interface's first address; IPv6 prefers the target
+		dialer.LocalAddr = &net.UDPAddr{IP: ip}
+	}
+	c, err := dialer.Dial("udp", net.JoinHostPort(host, "9"))
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	return c.LocalAddr().(*net.UDPAddr).IP.Equal(ip) && netaddr.IsLocal(host)
 }
 
 // sourcesFor returns the addresses from which this machine reaches peer URLs, or addresses as in --join.
