@@ -195,11 +195,17 @@ func (s *Server) addressRisks(ctx context.Context, next *config.Server) []health
 	}
 	if own := s.Settings.DerivedHost(); netaddr.IsPublic(own) {
 		_, others := s.otherMembers()
-		for _, source := range sourcesFor(ctx, "udp", peerURLsOf(others, nil)) {
-			if !netaddr.IsPublic(source) {
-				detail := fmt.Sprintf("it has chosen %s, but reaches other members from %s", own, source)
-				return []health.Risk{{Kind: health.PublicAddress, Detail: detail}}
-			}
+		return publicAddressRisks(own, sourcesFor(ctx, "udp", peerURLsOf(others, nil)))
+	}
+	return nil
+}
+
+// publicAddressRisks compares the public address that a member has chosen with those from which it reaches the others.
+func publicAddressRisks(own string, sources []string) []health.Risk {
+	for _, source := range sources {
+		if !netaddr.IsPublic(source) {
+			detail := fmt.Sprintf("it has chosen %s, but reaches other members from %s", own, source)
+			return []health.Risk{{Kind: health.PublicAddress, Detail: detail}}
 		}
 	}
 	return nil

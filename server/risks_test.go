@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -231,5 +233,76 @@ func TestJoin_RefusesAQuotaBelowTheData(t *testing.T) {
 	values, err := bootstrap.EnrollOptions{Join: []string{first.peerAddress()}}.EqualSettings(t.Context(), first.ca())
 	if _, local := values["name"]; err != nil || local || values["quota-backend-bytes"] != float64(64<<20) {
 		t.Errorf("the settings for a new member are %v, %v", values, err)
+	}
+}
+
+func TestMemberAdd_StartRefusesAQuotaBelowTheData(t *testing.T) {
+	testenv.Parallel(t)
+	dir, peers := t.TempDir(), []string{"http://" + port.Free(t), "http://" + port.Free(t)}
+	flags := func(peer, quota string) []string {
+		return []string{
+			"--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0",
+			"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--quota-backend-bytes=" + quota,
+		}
+	}
+	first := run(t, filepath.Join(dir, "m1"), flags(peers[0], "64MiB")...)
+	c, err := clientv3.New(clientv3.Config{Endpoints: first.Settings.ListenClientURLs.Strings()})
+	must(t, err)
+	defer c.Close()
+	_, err = c.Put(t.Context(), "large", strings.Repeat("x", 1<<20))
+	must(t, err)
+	_, err = c.MemberAddAsLearner(t.Context(), peers[1:])
+	must(t, err)
+	second := func(quota string) *config.Server {
+		return parse(t, filepath.Join(dir, "m2"), append(flags(peers[1], quota),
+			"--initial-cluster-state=existing", "--initial-cluster=m1="+peers[0]+",m2="+peers[1])...)
+	}
+	if _, err := Open(t.Context(), Options{Settings: second("1MiB")}); err == nil || !strings.Contains(err.Error(), "--quota-backend-bytes=67108864") {
+		t.Fatalf("got %v", err)
+	}
+	start(t, second("64MiB"))
+	wait.For(t, "the corrected member to join", func() bool {
+		_, others := first.otherMembers()
+		return others[0].Name == "m2"
+	})
+}
+
+func TestPublicAddress_IsARiskOnlyInAPrivateCluster(t *testing.T) {
+	const own = "203.0.113.2"
+	for sources, isRisk := range map[string]bool{"": false, own: false, own + " 10.0.0.2": true, "100.64.0.2": true, "fd00::2": true} {
+		risks := publicAddressRisks(own, strings.Fields(sources))
+		if (len(risks) > 0) != isRisk || (isRisk && risks[0].Finding("m2").ID != "address-public") {
+			t.Errorf("from %q: %v", sources, risks)
+		}
+	}
+}
+
+func TestStart_WarnsOfTheDataOfAnotherName(t *testing.T) {
+	testenv.Parallel(t)
+	env := []string{"XDG_STATE_HOME=" + t.TempDir()}
+	settings := func(name string) *config.Server {
+		s, _, err := config.Parse([]string{
+			"--name=" + name, peerPort, "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:0",
+		}, env, "kvorum")
+		must(t, err)
+		return s
+	}
+	warns := func(name, of string) bool {
+		log := new(sharedLog)
+		s, err := Open(t.Context(), Options{Settings: settings(name), Logger: slog.New(slog.NewTextHandler(log, nil))})
+		must(t, err)
+		s.close()
+		return strings.Contains(log.take(), "other-data-dir="+settings(of).DataDir+"\n")
+	}
+	first := start(t, settings("m1"))
+	if warns("beside", "m1") {
+		t.Error("it warns of a member that runs")
+	}
+	first.close()
+	if !warns("renamed", "m1") {
+		t.Error("it does not warn of the stopped member")
+	}
+	if warns("m1", "beside") {
+		t.Error("it warns although it has data")
 	}
 }

@@ -69,7 +69,8 @@ func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *status
 		return none, &statusError{http.StatusConflict, reason}
 	}
 	if o.Space != nil && path == memberPath { // the quota of a replica stops only its own writes
-		if reason := request.lacksSpace(o.Space()); reason != "" {
+		used, quota := o.Space()
+		if reason := lacksSpace(request.Quota, used, quota); reason != "" {
 			return none, &statusError{http.StatusConflict, reason}
 		}
 	}
@@ -130,12 +131,12 @@ func (q joinRequest) replaces(m state.Member) bool {
 
 // lacksSpace returns why the quota of a new member is too low, or "". Its first write would stop the writes of all
 // members. The cluster's own quota is always accepted, so that a full cluster can replace a member.
-func (q joinRequest) lacksSpace(used, quota int64) string {
-	if q.Quota <= 0 || q.Quota > used || (quota > 0 && q.Quota >= quota) {
+func lacksSpace(own, used, quota int64) string {
+	if own <= 0 || own > used || (quota > 0 && own >= quota) {
 		return ""
 	}
 	return fmt.Sprintf("the cluster has %s of data, but the quota of this member is only %s: start it with "+
-		"--quota-backend-bytes=%d, as the others", humanize.IBytes(uint64(used)), humanize.IBytes(uint64(q.Quota)), quota)
+		"--quota-backend-bytes=%d, as the others", humanize.IBytes(uint64(used)), humanize.IBytes(uint64(own)), quota)
 }
 
 // removeLost removes a member that has lost its data. Its successor is a new member, because

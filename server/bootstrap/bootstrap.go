@@ -62,7 +62,7 @@ func Begin(ctx context.Context, o Options) (Identity, state.Genesis, error) {
 	others := peerClient{dial: o.DialPeer, urls: otherInitialPeerURLs(s)}
 	if s.InitialClusterState == "existing" {
 		o.Logger.Info("looking for the cluster to join", "members", others.urls, "name", s.Name)
-		id, err := others.waitForOwn(ctx, s.DataDir, s.InitialAdvertisePeerURLs.Strings())
+		id, err := others.waitForOwn(ctx, s.DataDir, s.InitialAdvertisePeerURLs.Strings(), quotaOf(s))
 		return id, state.Genesis{}, err
 	}
 	return bootstrapCluster(ctx, s, others, o.Logger)

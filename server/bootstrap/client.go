@@ -37,6 +37,8 @@ type clusterInfo struct {
 	id      uint64
 	token   string // --initial-cluster-token of the member; "": unknown
 	members []memberInfo
+
+	used, quota int64 // see HandlerOptions.Space; 0: unknown
 }
 
 // memberInfo is a member in the response to GET /members.
@@ -89,12 +91,13 @@ func (c peerClient) cluster(ctx context.Context, address string) (clusterInfo, e
 		return info, fmt.Errorf("read its cluster ID: %w", err)
 	}
 	info.token, _ = url.QueryUnescape(header.Get(tokenHeader))
+	_, _ = fmt.Sscan(header.Get(spaceHeader), &info.used, &info.quota)
 	return info, json.Unmarshal(body, &info.members)
 }
 
 // waitForOwn returns the identity of the member that was added to the cluster
-// with these peer URLs. The members may not know it yet.
-func (c peerClient) waitForOwn(ctx context.Context, dataDir string, urls []string) (Identity, error) {
+// with these peer URLs. The members may not know it yet. It rejects a quota that is too low.
+func (c peerClient) waitForOwn(ctx context.Context, dataDir string, urls []string, quota int64) (Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, ownTimeout)
 	defer cancel()
 	for {
@@ -107,6 +110,9 @@ func (c peerClient) waitForOwn(ctx context.Context, dataDir string, urls []strin
 				if m.Name != "" {
 					return Identity{}, fmt.Errorf("member %x of cluster %x, named %s, has run before, but the data "+
 						"directory is empty: %s", m.ID, info.id, m.Name, lostAdvice(dataDir, c.urls))
+				}
+				if reason := lacksSpace(quota, info.used, info.quota); reason != "" {
+					return Identity{}, errors.New(reason)
 				}
 				return Identity{Cluster: info.id, Member: m.ID, Others: others(info.members)}, nil
 			}

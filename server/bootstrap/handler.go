@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -40,6 +41,9 @@ const (
 
 	// tokenHeader contains the --initial-cluster-token of a member, escaped.
 	tokenHeader = "Kvorum-Cluster-Token"
+
+	// spaceHeader contains the results of HandlerOptions.Space, separated by a space. Versions before 0.10.0 omit it.
+	spaceHeader = "Kvorum-Space"
 )
 
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -124,6 +128,10 @@ func (h *Handler) Start(o HandlerOptions) {
 			all = append(all, infoOf(m))
 		}
 		w.Header().Set(takeover.AwaitedHeader, awaited(view))
+		if o.Space != nil {
+			used, quota := o.Space()
+			w.Header().Set(spaceHeader, fmt.Sprint(used, quota))
+		}
 		if continued, ok := view.Lineage.Etcd(); ok {
 			outcome := takeover.Outcome{Log: continued, HasLeader: o.HasLeader == nil || o.HasLeader()}
 			text, _ := json.Marshal(outcome) // Numbers and booleans can always be encoded.

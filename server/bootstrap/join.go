@@ -43,7 +43,7 @@ func newJoiner(o Options) *joiner {
 		request: joinRequest{
 			Name: s.Name, PeerURLs: s.InitialAdvertisePeerURLs.Strings(), Token: explicit(s.InitialClusterToken),
 			Replace: s.InitialClusterState == "auto" || rejoins, Rejoin: rejoins,
-			Quota: cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes),
+			Quota: quotaOf(s),
 		},
 		reachTimeout: reachTimeout,
 	}
@@ -285,3 +285,6 @@ func (j *joiner) peerURLs(ctx context.Context, address string) ([]string, error)
 	}
 	return urls, nil
 }
+
+// quotaOf returns the storage quota in bytes, which is negative if there is none.
+func quotaOf(s *config.Server) int64 { return cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes) }

@@ -108,7 +108,7 @@ func (l logLines) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestJoinRequest_LacksSpace(t *testing.T) {
+func TestLacksSpace(t *testing.T) {
 	const used = 100
 	for _, tt := range []struct {
 		own, cluster int64
@@ -121,7 +121,7 @@ func TestJoinRequest_LacksSpace(t *testing.T) {
 		{own: -1, cluster: 200},
 		{own: 0, cluster: 200}, // an earlier version
 	} {
-		if reason := (joinRequest{Quota: tt.own}).lacksSpace(used, tt.cluster); (reason != "") != tt.refused {
+		if reason := lacksSpace(tt.own, used, tt.cluster); (reason != "") != tt.refused {
 			t.Errorf("%+v: %q", tt, reason)
 		}
 	}

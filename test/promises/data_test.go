@@ -31,6 +31,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/test/compat/process"
@@ -131,6 +132,19 @@ func TestData_KeepsRequestIDs(t *testing.T) {
 	must(t, err)
 	if got, want := repeated.Header.Revision, stored.Kvs[0].ModRevision; got != want {
 		t.Errorf("the repetition has the revision %d, want %d", got, want)
+	}
+}
+
+// The sample is from a member that has joined without --host, with version 0.10.0.
+func TestData_KeepsTheAddressOfAJoinedMember(t *testing.T) {
+	const host = "10.0.0.2"
+	dir := filepath.Join("testdata", "data", "joined")
+	id, err := bootstrap.ReadIdentity(dir)
+	must(t, err)
+	s, _, err := config.Parse([]string{"--data-dir=" + dir, "--join=10.0.0.1:2380"}, nil, "kvorum")
+	must(t, err)
+	if id.Host != host || s.ListenPeerURLs[0].Hostname() != host || s.InitialAdvertisePeerURLs[0].Hostname() != host {
+		t.Errorf("the member has the address %q, listens on %v, and advertises %v", id.Host, s.ListenPeerURLs, s.InitialAdvertisePeerURLs)
 	}
 }
 
