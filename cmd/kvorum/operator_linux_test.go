@@ -5,6 +5,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
 // expect runs a command line, whose output and errors must contain a text.
@@ -17,11 +19,19 @@ func (term terminal) expect(line, want string) {
 
 func TestSnapshotSave_WritesToPipes(t *testing.T) {
 	term := newTerminal(t)
-	term.run(`kvorum put a 1 && kvorum snapshot save file.db`)
-	term.run(`kvorum snapshot save - | cmp - file.db && test ! -e ./-`)
-	term.run(`ln -s /proc/self/fd/1 stdout && kvorum snapshot save stdout | cmp - file.db && test -L stdout`)
-	term.run(`kvorum snapshot save /dev/fd/3 3>descriptor.db && cmp descriptor.db file.db`)
-	term.run(`mkfifo pipe && { kvorum snapshot save pipe & } && timeout 60 cmp pipe file.db && wait $! && test -p pipe`)
+	term.run(`kvorum put a 1`)
+	for _, line := range []string{
+		`kvorum snapshot save - && test ! -e ./-`,
+		`ln -s /proc/self/fd/1 stdout && kvorum snapshot save stdout && test -L stdout`,
+		`kvorum snapshot save /dev/fd/3 3>descriptor.db >&2 && cat descriptor.db`,
+		`mkfifo pipe && { kvorum snapshot save pipe >&2 & } && timeout 60 cat pipe && wait $! && test -p pipe`,
+	} { // two snapshots differ if the leader has recorded anything between them
+		hash := etcdfile.NewStreamHash()
+		size, _ := hash.Write([]byte(term.run(line)))
+		if err := hash.Check(); err != nil || size == 0 {
+			t.Errorf("%s: %d bytes: %v", line, size, err)
+		}
+	}
 	term.run(`kvorum backup now && kvorum backup download - >downloaded.db && kvorum snapshot status downloaded.db`)
 	term.expect(`kvorum snapshot save - -w json`, "cannot have both")
 	term.expect(`timeout -s KILL 60 timeout 1 kvorum snapshot save pipe; echo exit $?`, "exit 124") // it has no reader
