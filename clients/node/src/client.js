@@ -6,7 +6,7 @@ import { withLock } from './lock.js';
 import { Resolver } from './resolver.js';
 import { Tasks } from './tasks.js';
 import { BRIEF_RETRY, RETRY, TTL } from './timing.js';
-import { Transport, pathOf } from './transport.js';
+import { Transport, checkData, pathOf } from './transport.js';
 import { Worker } from './worker.js';
 
 /**
@@ -52,6 +52,7 @@ export class Client {
 
   /** @type {api.Client['put']} */
   async put(key, value, { ttl, fence, signal } = {}) {
+    checkData(value);
     const { text } = await this.call('PUT', fence === undefined ? 'kv' : 'fenced', { key, ttl, fence }, { body: value, signal });
     return JSON.parse(text).revision;
   }
@@ -64,6 +65,7 @@ export class Client {
 
   /** @type {api.Client['enqueue']} */
   async enqueue(queue, job, { delay, attempts, id, signal } = {}) {
+    checkData(job);
     // Unlike the idempotency key, an ID also recognizes a repetition after a cutover.
     const identity = id === undefined ? { id: randomUUID(), id_ttl: RETRY + 60 } : { id };
     const { text } = await this.call('POST', pathOf('queues', queue), { delay, attempts, ...identity }, { body: job, signal });

@@ -1,6 +1,7 @@
 /** @import { Data, Query, Response } from '../index.js' */
 /** @import { Attempt } from './connections.js' */
 import { randomUUID } from 'node:crypto';
+import { types } from 'node:util';
 import { Connections } from './connections.js';
 import { RejectedError, UnavailableError, describe } from './errors.js';
 import { FINAL_RETRY, RETRY, TIMEOUT, now, pause } from './timing.js';
@@ -52,6 +53,7 @@ export class Transport {
    * @returns {Promise<Response>}
    */
   async send(method, path, query = {}, { body, retryFor = RETRY, key = randomUUID(), signal, final, ref = true } = {}) {
+    checkData(body ?? '');
     const url = new URL(this.#root + path);
     for (const [name, values] of Object.entries(query)) {
       for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value));
@@ -113,6 +115,17 @@ export class Transport {
  */
 export function pathOf(...segments) {
   return segments.map(encodeURIComponent).join('/');
+}
+
+/**
+ * Throws unless Node can send a body as it is. It would send undefined as an empty value, and rejects an ArrayBuffer
+ * only after the request has begun.
+ * @param {unknown} data
+ */
+export function checkData(data) {
+  if (typeof data !== 'string' && !types.isUint8Array(data)) {
+    throw new TypeError('a value or job must be a string or a Uint8Array');
+  }
 }
 
 /**

@@ -81,6 +81,8 @@ final class Probe {
         var response = client.call("GET", "kv", Map.of("key", key), "");
         require(response.body().isEmpty() && response.headers().firstValueAsLong("Kvorum-Revision").orElseThrow() > revision);
         require(client.delete(key) && !client.delete(key));
+        client.call("PUT", "kv?key=/probe/java/query", Map.of(), "x");
+        require(client.delete("/probe/java/query"));
     }
 
     private static void checkErrors() {

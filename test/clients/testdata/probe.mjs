@@ -32,6 +32,12 @@ async function checkErrors() {
   await assert.rejects(unreachable.resolve('node'), UnavailableError);
   await assert.rejects(unreachable.get('/a', { signal: AbortSignal.timeout(100) }), { name: 'TimeoutError' });
   assert.throws(() => new Client('127.0.0.1:1'), TypeError);
+  const notData = { name: 'TypeError', message: /string or a Uint8Array/ };
+  for (const value of /** @type {any[]} */ ([undefined, null, new ArrayBuffer(1)])) {
+    await assert.rejects(client.put('/probe/node/invalid', value), notData);
+    await assert.rejects(client.enqueue('node', value), notData);
+  }
+  await assert.rejects(client.call('PUT', 'kv', { key: '/probe/node/invalid' }, { body: /** @type {any} */ (new ArrayBuffer(1)) }), notData);
 }
 
 async function checkLocks() {

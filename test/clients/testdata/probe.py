@@ -1,5 +1,6 @@
 """The probe of ../probes_linux_test.go: probe.py api|serve URL CA_FILE"""
 
+import io
 import json
 import os
 import pickle
@@ -10,7 +11,8 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TypeVar
+from functools import partial
+from typing import Any, TypeVar
 
 import kvorum
 
@@ -51,6 +53,11 @@ def check_errors(client: kvorum.Client) -> None:
     assert raised(kvorum.RejectedError, lambda: connect("app:wrong").get("/probe/a")).status == 401
     assert raised(kvorum.UnavailableError, lambda: kvorum.Client("http://127.0.0.1:1").resolve("python")).status == 0
     raised(ValueError, lambda: kvorum.Client("127.0.0.1:1"))
+    assert raised(kvorum.RejectedError, lambda: client.enqueue("python", bytes(32 << 20))).status == 413
+    invalid: list[Any] = [None, io.BytesIO(b"only the first attempt could read this")]
+    for value in invalid:
+        raised(TypeError, partial(client.put, "/probe/python/invalid", value))
+        raised(TypeError, partial(client.enqueue, "python", value))
 
 
 def check_locks(client: kvorum.Client) -> None:

@@ -14,7 +14,7 @@ from ._lock import Lock, hold_lock
 from ._resolver import Resolver
 from ._tasks import Tasks
 from ._timing import BRIEF_RETRY, RETRY, TTL
-from ._transport import Response, Transport, path_of
+from ._transport import Response, Transport, bytes_of, path_of
 from ._worker import Worker
 
 
@@ -66,7 +66,7 @@ class Client:
             ttl: The seconds after which the key expires, unless it is written again.
             fence: The fence of a lock. If that is no longer held, the write is rejected with status 412. It excludes ttl.
         """
-        response = self.call("PUT", "kv" if fence is None else "fenced", value, key=key, ttl=ttl, fence=fence)
+        response = self.call("PUT", "kv" if fence is None else "fenced", bytes_of(value), key=key, ttl=ttl, fence=fence)
         return int(json.loads(response.body)["revision"])
 
     def delete(self, key: str | bytes) -> bool:
@@ -85,7 +85,8 @@ class Client:
         """
         # Unlike the idempotency key, an ID also recognizes a repetition after a cutover.
         identity = {"id": str(uuid.uuid4()), "id_ttl": RETRY + 60} if id is None else {"id": id}
-        response = self._transport.send("POST", path_of("queues", queue), {"delay": delay, "attempts": attempts, **identity}, job)
+        query = {"delay": delay, "attempts": attempts, **identity}
+        response = self._transport.send("POST", path_of("queues", queue), query, bytes_of(job))
         return int(json.loads(response.body)["id"])
 
     def follow(

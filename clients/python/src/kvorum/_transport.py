@@ -7,7 +7,8 @@ import threading
 import time
 import uuid
 from collections.abc import Mapping
-from http.client import HTTPException, HTTPMessage
+from contextlib import suppress
+from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
@@ -52,7 +53,7 @@ class Transport:
         """Send a request. All attempts have the same idempotency key. Unless it is final, close() ends the retries."""
         query = query or {}
         target = f"{self._root}{quote(path, safe='/%')}?{_encode(query)}"
-        content = body.encode() if isinstance(body, str) else body
+        content = None if body is None else bytes_of(body)
         headers = {**self._login, "Idempotency-Key": key or str(uuid.uuid4())}
         timeout += _seconds(query.get("wait", 0))
         cancel = threading.Event() if final else self._closing
@@ -76,8 +77,7 @@ class Transport:
         request = f"{method} {target.partition('?')[0]}"
         try:
             with self._connections.borrow(timeout) as connection:
-                connection.request(method, target, body, headers)
-                response = connection.getresponse()
+                response = _exchange(connection, method, target, body, headers)
                 content = response.read()
         except (OSError, HTTPException) as cause:
             raise UnavailableError(0, f"{request}: {describe(cause)}") from cause
@@ -89,6 +89,27 @@ class Transport:
 def path_of(*segments: str) -> str:
     """Return a path whose segments may contain any character."""
     return "/".join(quote(segment, safe="") for segment in segments)
+
+
+def bytes_of(data: object) -> bytes:
+    """Return a body that can be sent repeatedly. http.client would send a file only once, and None as an empty value."""
+    if isinstance(data, str):
+        return data.encode()
+    if isinstance(data, bytes | bytearray | memoryview):
+        return bytes(data)
+    raise TypeError(f"a value or job must be bytes or str, not {type(data).__name__}")
+
+
+def _exchange(connection: HTTPConnection, method: str, target: str, body: bytes | None, headers: dict[str, str]) -> HTTPResponse:
+    try:
+        connection.request(method, target, body, headers)
+    except (ConnectionError, ssl.SSLEOFError):
+        # A server rejects a large body without reading all of it. Its response can still be read.
+        if connection.sock:
+            with suppress(OSError, HTTPException):
+                return connection.getresponse()
+        raise
+    return connection.getresponse()
 
 
 def _encode(query: Query) -> str:

@@ -83,9 +83,9 @@ final class Request {
         return timeout.plusMillis((long) waitMillis);
     }
 
-    /** Returns the path with the query. */
+    /** Returns the path with the query. The path may already have one. */
     String target() {
-        var target = new StringJoiner("&", path + "?", "");
+        var target = new StringJoiner("&", path + (path.contains("?") ? "&" : "?"), "");
         query.forEach((name, value) -> {
             for (Object element : value instanceof Collection<?> values ? values : List.of(value)) {
                 target.add(encode(name) + "=" + encode(format(element)));
