@@ -4,6 +4,8 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -70,5 +72,27 @@ func TestMark_IsAFileWithoutTheAttribute(t *testing.T) {
 	must(t, m.remove())
 	if m.exists() {
 		t.Error("the mark remains")
+	}
+}
+
+// Two processes may render files into one directory, and react to the same change.
+func TestMark_ExistsWhileAnotherOneChanges(t *testing.T) {
+	dir := t.TempDir()
+	m, other := mark{dir: dir, of: "a"}, mark{dir: dir, of: "b"}
+	must(t, m.set())
+	var done atomic.Bool
+	var changing sync.WaitGroup
+	defer changing.Wait()
+	defer done.Store(true)
+	changing.Go(func() {
+		for !done.Load() { // the file system may have no attributes
+			_ = unix.Setxattr(dir, other.attribute(), []byte("1"), 0)
+			_ = unix.Removexattr(dir, other.attribute())
+		}
+	})
+	for range 2000 {
+		if !m.exists() {
+			t.Fatal("the mark is not found, so the reload would be skipped")
+		}
 	}
 }
