@@ -22,7 +22,7 @@ import (
 
 // testFaults runs the examples together. Each phase continues with the state that the previous one has left.
 func testFaults(t *testing.T, languages []language) {
-	s := startGreeters(t, languages)
+	s := startGreeters(t, languages, 0)
 	defer s.checkExclusion()
 
 	s.phase("requests while leaders fail")

@@ -52,9 +52,9 @@ var users = map[string][]string{
 	"proxy": {proxyGrant},
 }
 
-// startGreeters returns when all examples serve the greeting Hello.
-func startGreeters(t *testing.T, languages []language) *greeters {
-	c := cluster.Start(t, cluster.Options{Members: 3, Secure: true, Grants: users[cluster.Application]})
+// startGreeters returns when all examples serve the greeting Hello. lastRelease is the number of members that run the last release.
+func startGreeters(t *testing.T, languages []language, lastRelease int) *greeters {
+	c := cluster.Start(t, cluster.Options{Members: 3, LastRelease: lastRelease, Secure: true, Grants: users[cluster.Application]})
 	s := &greeters{Cluster: c, root: c.Admin(), t: t, began: time.Now(), dir: t.TempDir(), journal: newJournal(t)}
 	s.root.RunAll("role add proxy", "role grant-permission proxy "+proxyGrant, "user add proxy:"+cluster.Password, "user grant-role proxy proxy")
 	c.Proxy = c.StartProxy("", "--services-user=proxy:"+cluster.Password)

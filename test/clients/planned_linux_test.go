@@ -16,13 +16,26 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/internal/cluster"
+	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"
+)
+
+const (
+	delayMax = 2 * time.Second // that planned work may add to a call
+	cutover  = "a cutover"     // the only work that may add more
 )
 
 // testPlannedWork checks G13 under traffic and during a rollout. Afterwards, it uses the same cluster for outages.
 func testPlannedWork(t *testing.T, languages []language) {
-	s := startGreeters(t, languages)
+	lastRelease := 0
+	t.Run("the last release builds", func(t *testing.T) { // a shallow clone skips only this, and the upgrade becomes a restart
+		program.Build(t, program.Last().Commit)
+		lastRelease = 3
+	})
+	s := startGreeters(t, languages, lastRelease)
 	defer s.checkExclusion()
 	load := s.startTraffic()
 	defer load.stop()
@@ -33,6 +46,7 @@ func testPlannedWork(t *testing.T, languages []language) {
 		name string
 		do   func()
 	}{
+		{"a rolling upgrade", load.upgradeMembers},
 		{"renewed certificates", s.renewCertificates},
 		{"a rolling restart", s.restartMembers},
 		{"a transfer of leadership", func() { s.root.Run("move-leader " + s.Others(s.Leader())[0].Name) }},
@@ -46,11 +60,12 @@ func testPlannedWork(t *testing.T, languages []language) {
 			})
 			rollout.Ends(0, "")
 		}},
-		{"a cutover", s.cutOver},
+		{cutover, s.cutOver},
 	} {
 		s.phase(work.name)
 		work.do()
 		load.awaitProgress()
+		load.checkDelay(work.name)
 	}
 	load.stop()
 	load.requireEachJobOnce()
@@ -65,10 +80,16 @@ func testPlannedWork(t *testing.T, languages []language) {
 // traffic sends requests to the examples, and adds longer jobs that are dead if they lose an attempt.
 type traffic struct {
 	*greeters
-	stop   func()
-	rounds atomic.Int64
+	stop       func()
+	rounds     atomic.Int64
+	isUpgraded atomic.Bool // G13 keeps the attempts of jobs only with the current data format
 
 	names []string // of the jobs; read it after stop
+
+	mu struct {
+		sync.Mutex
+		took []time.Duration // by the calls since checkDelay
+	}
 }
 
 func (s *greeters) startTraffic() *traffic {
@@ -80,20 +101,48 @@ func (s *greeters) startTraffic() *traffic {
 		for _, g := range s.all {
 			name := fmt.Sprint(len(l.names))
 			l.names = append(l.names, name)
-			round.Go(func() { s.request(g, name) })
+			round.Go(func() {
+				defer l.record(time.Now())
+				s.request(g, name)
+			})
 		}
 		round.Wait()
 		long := fmt.Sprintf("%012d", len(l.names))
 		l.names = append(l.names, long)
-		if _, err := producer.Enqueue(s.t.Context(), "greeter", []byte(long), &client.EnqueueOptions{Attempts: 1}); err != nil {
+		var options client.EnqueueOptions
+		if l.isUpgraded.Load() {
+			options.Attempts = 1
+		}
+		began := time.Now()
+		if _, err := producer.Enqueue(s.t.Context(), "greeter", []byte(long), &options); err != nil {
 			s.t.Errorf("G13: %v", err)
 		}
+		l.record(began)
 		if r := app.Send("GET services/greeter?all", ""); r.Status == 200 && strings.Count(r.Body, `"status":"passing"`) != len(s.all) {
 			s.t.Errorf("G13: a registration is lost: %s", r.Body)
 		}
 		l.rounds.Add(1)
 	}))
 	return l
+}
+
+func (l *traffic) record(began time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.took = append(l.mu.took, time.Since(began))
+}
+
+// checkDelay compares the slowest call during some work with the median. Only a campaign has an idle machine, and so can fail.
+func (l *traffic) checkDelay(work string) {
+	l.mu.Lock()
+	took := slices.Sorted(slices.Values(l.mu.took))
+	l.mu.took = nil
+	l.mu.Unlock()
+	usual, slowest := took[len(took)/2], took[len(took)-1]
+	l.t.Logf("the median call took %v, and the slowest %v", usual.Round(time.Millisecond), slowest.Round(time.Millisecond))
+	if testenv.InCampaign() && work != cutover && slowest > usual+delayMax {
+		l.t.Errorf("G13: %s has delayed a call by %v", work, slowest-usual)
+	}
 }
 
 func (l *traffic) awaitProgress() {
@@ -132,6 +181,19 @@ func (s *greeters) renewCertificates() {
 		server.RenewCertificate()
 		wait.For(s.t, "the new certificate of "+server.Name, func() bool { return serial() != former })
 	}
+}
+
+// upgradeMembers returns when the cluster has the current data format.
+func (l *traffic) upgradeMembers() {
+	for _, m := range l.Members {
+		m.Upgrade()
+		l.awaitVoters()
+	}
+	raised := fmt.Sprintf(`"raised the format of the state","format":%d`, state.Format)
+	wait.For(l.t, "the current data format", func() bool {
+		return slices.ContainsFunc(l.Members, func(m *cluster.Member) bool { return strings.Contains(m.Log(), raised) })
+	})
+	l.isUpgraded.Store(true)
 }
 
 func (s *greeters) restartMembers() {
