@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 	_ "github.com/kvorum/kvorum/internal/format/electionpb" // the services are found in the registry
 	_ "github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
@@ -281,6 +282,9 @@ func (f *forwarder) forwardRewritten(ctx context.Context, m *method, in, out []b
 	}
 	if err := f.invoke(ctx, m.path, request, response); err != nil {
 		return nil, err
+	}
+	if role, ok := response.(*pb.AuthRoleGetResponse); ok && metadata.ValueFromIncomingContext(ctx, permission.ClipHeader) != nil {
+		f.namespace.Clip(role.Perm)
 	}
 	f.namespace.Response(response)
 	begin := len(out)

@@ -152,16 +152,21 @@ func TestUserWithoutGrantsOnReleases_CausesNoDenial(t *testing.T) {
 	})
 }
 
-// Such a proxy hides the grant from the user.
+// At such a proxy, "role get" omits the wide grant.
 func TestStages_ApplyInANamespaceWithinAGrant(t *testing.T) {
-	cluster.Virtual(t, cluster.Options{Secure: true, Grants: []string{"readwrite --prefix /teams/"}}, func(t *testing.T, c *cluster.Cluster) {
-		u := c.User().ViaProxy("/teams/shop/")
-		u.WithInput("pool: 1").Run("apply /c/ -m first")
-		u.Start("sync /c/ --report --machine agent", c.TempDir())
-		_, err := client.Follow(t.Context(), u.Client(), "/c/", &client.FollowOptions[map[string]string]{Machine: "program"})
-		cluster.Must(t, err)
-		time.Sleep(2 * time.Second)
-		u.Run("release stages /c/ machine=agent,machine=program --observe 1s")
-		u.WithInput("pool: 2").Exits(0, "applied by 2 of 2 machines", "apply /c/")
-	})
+	const wide = "readwrite --prefix /teams/"
+	for name, grants := range map[string][]string{"alone": {wide}, "beside a narrow one": {wide, "readwrite --prefix /teams/shop/c/"}} {
+		t.Run(name, func(t *testing.T) {
+			cluster.Virtual(t, cluster.Options{Secure: true, Grants: grants}, func(t *testing.T, c *cluster.Cluster) {
+				u := c.User().ViaProxy("/teams/shop")
+				u.WithInput("pool: 1").Run("apply /c/ -m first")
+				u.Start("sync /c/ --report --machine agent", c.TempDir())
+				_, err := client.Follow(t.Context(), u.Client(), "/c/", &client.FollowOptions[map[string]string]{Machine: "program"})
+				cluster.Must(t, err)
+				time.Sleep(2 * time.Second)
+				u.Run("release stages /c/ machine=agent,machine=program --observe 1s")
+				u.WithInput("pool: 2").Exits(0, "applied by 2 of 2 machines", "apply /c/")
+			})
+		})
+	}
 }

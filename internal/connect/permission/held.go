@@ -7,10 +7,14 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 )
+
+// ClipHeader asks a proxy with a namespace to narrow the permissions of a role that extend beyond it, instead of omitting them.
+const ClipHeader = "kvorum-clip-permissions"
 
 // Held is the roles and permissions of a user.
 type Held struct {
@@ -25,6 +29,7 @@ func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) 
 		return Held{}, rpctypes.Error(err)
 	}
 	h := Held{Roles: u.Roles}
+	ctx = metadata.AppendToOutgoingContext(ctx, ClipHeader, "true")
 	for _, name := range u.Roles {
 		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})
 		if err != nil && !coord.Is(err, rpctypes.ErrRoleNotFound) { // a built-in role need not exist

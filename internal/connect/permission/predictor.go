@@ -15,8 +15,8 @@ const predictionAge = 30 * time.Second
 // It is safe for concurrent use.
 //
 // A wrong "no" is worse than a denial, because the client would then ignore a rollout or a folder's stages. And the permissions
-// that a client sees may be incomplete: a proxy with a namespace hides those that extend beyond it, and etcd's proxy shows
-// them with the namespace. So a Predictor relies on them only if they also explain the access that the client is known to need.
+// that a client sees may be wrong behind a namespace: proxies before 0.10.0 ignore ClipHeader, and etcd's proxy shows permissions
+// with the namespace. So a Predictor relies on them only if they also explain the access that the client is known to need.
 type Predictor struct {
 	// Immutable.
 	auth    pb.AuthClient

@@ -278,6 +278,23 @@ func (p Prefix) outTxn(r *pb.TxnResponse) {
 	}
 }
 
+// Clip narrows the permissions that extend beyond the namespace to their part within it. Response would omit them.
+func (p Prefix) Clip(permissions []*authpb.Permission) {
+	first, last := []byte(p), p.end()
+	isBefore := func(key, end []byte) bool { return bytes.Equal(end, fromKey) || bytes.Compare(key, end) < 0 }
+	for _, perm := range permissions {
+		if len(perm.RangeEnd) == 0 || !isBefore(first, perm.RangeEnd) || !isBefore(perm.Key, last) {
+			continue
+		}
+		if bytes.Compare(perm.Key, first) < 0 {
+			perm.Key = first
+		}
+		if !bytes.Equal(last, fromKey) && isBefore(last, perm.RangeEnd) {
+			perm.RangeEnd = last
+		}
+	}
+}
+
 // outPermissions keeps the permissions within the namespace.
 func (p Prefix) outPermissions(r *pb.AuthRoleGetResponse) {
 	var inside []*authpb.Permission

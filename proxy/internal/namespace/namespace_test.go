@@ -123,6 +123,38 @@ func TestResponses_HideOtherKeys(t *testing.T) {
 	}
 }
 
+func TestClip_KeepsThePartWithinTheNamespace(t *testing.T) {
+	type interval struct{ Key, End string }
+	for _, c := range []struct {
+		prefix  Prefix
+		granted interval
+		want    []interval
+	}{
+		{"n/", interval{"\x00", "\x00"}, []interval{{"", "\x00"}}},
+		{"n/", interval{"a", "z"}, []interval{{"", "\x00"}}},
+		{"n/", interval{"a", "n/c"}, []interval{{"", "c"}}},
+		{"n/", interval{"n/c", "z"}, []interval{{"c", "\x00"}}},
+		{"n/", interval{"n/a", "n/c"}, []interval{{"a", "c"}}},
+		{"n/", interval{"n/a", ""}, []interval{{"a", ""}}},
+		{"n/", interval{"a", "n/"}, nil},
+		{"n/", interval{"n0", "\x00"}, nil},
+		{"n/", interval{"a", ""}, nil},
+		{"\xff", interval{"a", "\xffc"}, []interval{{"", "c"}}},
+		{"\xff", interval{"a", "\x00"}, []interval{{"", "\x00"}}},
+	} {
+		r := &pb.AuthRoleGetResponse{Perm: []*authpb.Permission{{Key: []byte(c.granted.Key), RangeEnd: []byte(c.granted.End)}}}
+		c.prefix.Clip(r.Perm)
+		c.prefix.Response(r)
+		var got []interval
+		for _, perm := range r.Perm {
+			got = append(got, interval{string(perm.Key), string(perm.RangeEnd)})
+		}
+		if !cmp.Equal(got, c.want) {
+			t.Errorf("%q in %q: got %q, want %q", c.granted, c.prefix, got, c.want)
+		}
+	}
+}
+
 // FuzzNamespace compares a store that holds only the namespace with one in
 // which it is a part: their responses must be equal, and requests must not
 // reach other keys.
