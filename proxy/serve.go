@@ -100,7 +100,8 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	}
 	modulesCtx, stopModules := context.WithCancel(failed)
 	defer stopModules()
-	g.Go(func() error { coordination.Run(modulesCtx); return nil })
+	modulesStopped := make(chan struct{})
+	g.Go(func() error { coordination.Run(modulesCtx); close(modulesStopped); return nil })
 	if l.dns != nil {
 		o.Logger.Info("serving DNS", "address", l.dns.Addr())
 		g.Go(func() error { return l.dns.Serve(modulesCtx, coordination.Services, registry) })
@@ -134,8 +135,10 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	case <-failed.Done():
 	}
 
-	// Streams would never end by themselves.
 	stopModules()
+	drain.AwaitModules(modulesStopped)
+
+	// Streams would never end by themselves.
 	watches.Shutdown()
 	keepAlives.Shutdown()
 	stopServers(server, web, monitor)

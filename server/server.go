@@ -28,6 +28,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/serve/drain"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/member"
@@ -324,7 +325,8 @@ func (s *Server) serve(ctx context.Context) error {
 	// The API's own streams end before the drain, which would otherwise wait for them.
 	apiCtx, stopAPI := context.WithCancel(memberCtx)
 	defer stopAPI()
-	g.Go(func() error { s.api.Run(apiCtx); return nil })
+	apiStopped := make(chan struct{})
+	g.Go(func() error { s.api.Run(apiCtx); close(apiStopped); return nil })
 	g.Go(func() error { s.maintainCertificates(apiCtx); return nil })
 	g.Go(func() error { s.outlook.run(apiCtx); return nil })
 	s.serveDNS(apiCtx, g)
@@ -382,8 +384,10 @@ func (s *Server) serve(ctx context.Context) error {
 	}
 	cancel()
 
-	// Watches never finish, so end them now. All other calls in progress may finish.
 	stopAPI()
+	drain.AwaitModules(apiStopped)
+
+	// Watches never finish, so end them now. All other calls in progress may finish.
 	s.member.Hub().Close()
 	began := time.Now()
 	if !services.drain(min(requestTimeout(s.Settings), drainTimeoutMax), s.member.Writing, s.hasLeader) {

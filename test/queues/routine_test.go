@@ -3,6 +3,8 @@ package queues
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,8 +15,11 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	connection "github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -85,6 +90,50 @@ func TestQueue_LosesNoClaimWhenAProxyStops(t *testing.T) {
 			}
 		})
 	})
+}
+
+// Workers of version 0.9.0 send no request ID, and abandon a take as soon as its server fails a health check.
+func TestTake_WithoutAnIDLosesNoClaimWhenItsServerStops(t *testing.T) {
+	const workers, jobs = 8, 250
+	take := apiclient.Request{Method: http.MethodPost, Path: "queues/mail/take", Query: url.Values{"ttl": {"1h"}}, Idempotent: true}
+	for _, proxy := range []bool{false, true} {
+		t.Run(fmt.Sprintf("proxy=%v", proxy), func(t *testing.T) {
+			cluster.Virtual(t, cluster.Options{Members: 3, Distant: true, Proxy: proxy}, func(t *testing.T, c *cluster.Cluster) {
+				u, first := c.User(), &c.Leader().Server
+				other := c.Members[slices.IndexFunc(c.Members, func(m *cluster.Member) bool { return m.URL != first.URL })]
+				if proxy {
+					first = &c.Proxy.Server
+				}
+				config := u.At(first.URL, other.URL).Config()
+				config.Logger = zap.NewNop()
+				producer := u.Client()
+				for range jobs {
+					must(t, errorOf(producer.Enqueue(within(t), "mail", nil, &client.EnqueueOptions{Attempts: 1})))
+				}
+				var received atomic.Int64
+				var stops []func()
+				for range workers {
+					conn, err := connection.Open(config)
+					must(t, err)
+					defer conn.Close()
+					stops = append(stops, cluster.Repeatedly(time.Millisecond, func() {
+						if r, _ := conn.API.Do(t.Context(), take); r.Status == http.StatusOK {
+							received.Add(1)
+						}
+					}))
+					time.Sleep(500 * time.Millisecond / workers) // spreads their health checks
+				}
+				time.Sleep(time.Second)
+				first.Stop()
+				time.Sleep(time.Second)
+				for _, stop := range stops {
+					stop()
+				}
+				first.Start()
+				u.Want("GET queues/mail", "", 200, fmt.Sprintf(`"claimed":%d,`, received.Load()))
+			})
+		})
+	}
 }
 
 func TestWorker_LosesNoAttemptWhenItStopsDuringATake(t *testing.T) {

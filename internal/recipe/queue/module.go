@@ -30,7 +30,7 @@ type Module struct {
 
 	member Member // nil at a proxy; immutable after RunAt
 
-	lines   sync.WaitGroup
+	running sync.WaitGroup // the goroutines of lines, and claims in progress
 	space   space
 	listing atomic.Pointer[Listing] // for metrics
 
@@ -103,17 +103,29 @@ func (m *Module) Run(ctx context.Context) {
 	m.mu.Lock()
 	m.cancel()
 	m.mu.Unlock()
-	m.lines.Wait()
+	m.running.Wait()
 }
 
 // start runs the goroutine of a line, unless Run has ended.
 func (m *Module) start(serve func()) bool {
+	if !m.admit() {
+		return false
+	}
+	go func() {
+		defer m.running.Done()
+		serve()
+	}()
+	return true
+}
+
+// admit makes Run wait for a call of m.running.Done. It returns false if the module is stopping.
+func (m *Module) admit() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.ctx.Err() != nil {
 		return false
 	}
-	m.lines.Go(serve)
+	m.running.Add(1)
 	return true
 }
 

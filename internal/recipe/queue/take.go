@@ -123,6 +123,11 @@ func (q *queue) hasClaimed(ctx context.Context, s coord.Store, id string) (bool,
 
 // claim executes one command of a take, for at most one worker. The claim is nil if the response has none.
 func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ...*queuepb.Worker) (*Claim, *queuepb.ClaimResponse, error) {
+	if !q.module.admit() {
+		return nil, nil, errStopping
+	}
+	defer q.module.running.Done()
+
 	// The command may take effect after its caller has left, so wait for the outcome in any case.
 	ctx, cancel := q.module.writeContext()
 	defer cancel()

@@ -16,6 +16,20 @@ import (
 // Grace is the time in which clients can read their last responses, and close their connections.
 const Grace = 600 * time.Millisecond
 
+// modulesTimeout limits AwaitModules. A claim takes longer only if the cluster is overloaded or has no leader.
+const modulesTimeout = 500 * time.Millisecond
+
+// AwaitModules waits briefly for stopped to be closed, which happens when the modules have finished their work in progress.
+//
+// It must precede Run, from whose start the server fails health checks, and rejects the calls of its own handlers. A worker
+// abandons its take after such a check. If that take has no request ID, its claim could then be neither delivered nor undone.
+func AwaitModules(stopped <-chan struct{}) {
+	select {
+	case <-stopped:
+	case <-time.After(modulesTimeout):
+	}
+}
+
 // EndsByItself reports whether the calls of a gRPC method end without an action of any client.
 func EndsByItself(method string) bool {
 	if strings.HasPrefix(method, "/kvorum.queue.") {
