@@ -2,8 +2,10 @@ package locks
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -29,6 +31,32 @@ func TestLock_CanceledRequestLeaves(t *testing.T) {
 		cancel()
 		s.Await("GET locks/a", `"waiting":0`)
 	})
+}
+
+func TestLock_WaiterLeavesWhenItsServerStops(t *testing.T) {
+	for _, proxy := range []bool{false, true} {
+		t.Run(fmt.Sprintf("proxy=%v", proxy), func(t *testing.T) {
+			cluster.Virtual(t, cluster.Options{Members: 3, Distant: true, Proxy: proxy}, func(t *testing.T, c *cluster.Cluster) {
+				other, server := c.Members[0].User(), &c.Members[1].Server
+				if proxy {
+					server = &c.Proxy.Server
+				}
+				held := other.Want("POST locks/a?ttl=600", "", 200, "")
+				waiter := server.User().Later("POST locks/a?ttl=600&wait=1h")
+				server.User().Later("POST locks/b?ttl=600")
+				time.Sleep(time.Second)
+				server.User().Later("POST locks/b?ttl=600&wait=1h&ticket=0123456789abcdef")
+				time.Sleep(time.Second)
+				server.Stop()
+				if r := <-waiter; r.Status != 503 {
+					t.Errorf("the waiter has received %d %s", r.Status, r.Body)
+				}
+				other.Want("DELETE locks/a/"+held.Field("id"), "", 204, "")
+				other.Want("POST locks/a", "", 200, "")
+				other.Want("GET locks/b", "", 200, `"waiting":1`) // a ticket keeps its place
+			})
+		})
+	}
 }
 
 func TestLock_TicketKeepsPlace(t *testing.T) {

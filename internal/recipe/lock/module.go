@@ -3,6 +3,8 @@ package lock
 import (
 	"context"
 	"maps"
+	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -20,17 +22,25 @@ const (
 	waitingLimitMin, waitingLimitMax = 512, 16_384
 )
 
+var errStopping = coord.Errorf(http.StatusServiceUnavailable, "the server is shutting down")
+
 // Module serves the routes and metrics of locks.
 type Module struct {
 	host    coord.Host
 	locks   atomic.Pointer[[]Lock]
 	waiting *coord.WaitKind
+
+	stopping context.Context // ends with the context of Run
+	stop     context.CancelFunc
+	mu       sync.Mutex     // orders stop and the additions to leaving
+	leaving  sync.WaitGroup // the waiters that must leave before Run returns
 }
 
 // NewModule registers the metrics with the host.
 func NewModule(host coord.Host) *Module {
 	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
 	m := &Module{host: host, waiting: newWaitKind(host, int(limit))}
+	m.stopping, m.stop = context.WithCancel(context.Background())
 	m.locks.Store(new([]Lock))
 	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
 		func(yield func(float64, ...string)) {
@@ -66,6 +76,31 @@ func (m *Module) admitWait(s coord.Store, wait time.Duration) (done func(), err 
 	return m.waiting.Admit(s)
 }
 
+// acquire is Acquire for a request. A waiter without a ticket leaves when the host stops, while it can still revoke its lease.
+// No repetition could continue its entry, which would block the lock for its TTL.
+func (m *Module) acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
+	if r.Wait == 0 || r.Ticket != "" {
+		return Acquire(ctx, s, r)
+	}
+	m.mu.Lock()
+	if m.stopping.Err() != nil {
+		m.mu.Unlock()
+		return Grant{}, errStopping
+	}
+	m.leaving.Add(1)
+	m.mu.Unlock()
+	defer m.leaving.Done()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.stopping, cancel)()
+	g, err := Acquire(ctx, s, r)
+	if err != nil && m.stopping.Err() != nil {
+		err = errStopping
+	}
+	return g, err
+}
+
 // Run implements coord.Module.
 func (m *Module) Run(ctx context.Context) {
 	kv.Poll(ctx, m.host, ClientPrefix, func(ctx context.Context) ([]Lock, error) {
@@ -76,4 +111,9 @@ func (m *Module) Run(ctx context.Context) {
 		maps.DeleteFunc(names, func(name string, _ bool) bool { return !utf8.ValidString(name) }) // not a valid label
 		return getAll(ctx, m.host.Store, names)
 	}, func(locks []Lock) { m.locks.Store(&locks) })
+	<-ctx.Done()
+	m.mu.Lock()
+	m.stop()
+	m.mu.Unlock()
+	m.leaving.Wait()
 }

@@ -204,7 +204,7 @@ func (m *Module) serveAcquire(r *coord.Request) (any, error) {
 	default:
 		q.Wait = 0 // a free lock needs no waiting
 	}
-	g, err := Acquire(r.Context(), r.Store, q)
+	g, err := m.acquire(r.Context(), r.Store, q)
 	if busy, ok := errors.AsType[*BusyError](err); ok {
 		if exceeded != nil {
 			return nil, exceeded

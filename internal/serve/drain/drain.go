@@ -23,6 +23,7 @@ const modulesTimeout = 500 * time.Millisecond
 //
 // It must precede Run, from whose start the server fails health checks, and rejects the calls of its own handlers. A worker
 // abandons its take after such a check. If that take has no request ID, its claim could then be neither delivered nor undone.
+// Nor could the waiter for a lock remove its entry.
 func AwaitModules(stopped <-chan struct{}) {
 	select {
 	case <-stopped:
