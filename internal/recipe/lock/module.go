@@ -3,8 +3,6 @@ package lock
 import (
 	"context"
 	"maps"
-	"net/http"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -22,25 +20,18 @@ const (
 	waitingLimitMin, waitingLimitMax = 512, 16_384
 )
 
-var errStopping = coord.Errorf(http.StatusServiceUnavailable, "the server is shutting down")
-
 // Module serves the routes and metrics of locks.
 type Module struct {
 	host    coord.Host
 	locks   atomic.Pointer[[]Lock]
 	waiting *coord.WaitKind
-
-	stopping context.Context // ends with the context of Run
-	stop     context.CancelFunc
-	mu       sync.Mutex     // orders stop and the additions to leaving
-	leaving  sync.WaitGroup // the waiters that must leave before Run returns
+	life    *coord.Lifetime // has the waiters without a ticket
 }
 
 // NewModule registers the metrics with the host.
 func NewModule(host coord.Host) *Module {
 	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
-	m := &Module{host: host, waiting: newWaitKind(host, int(limit))}
-	m.stopping, m.stop = context.WithCancel(context.Background())
+	m := &Module{host: host, waiting: newWaitKind(host, int(limit)), life: coord.NewLifetime()}
 	m.locks.Store(new([]Lock))
 	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
 		func(yield func(float64, ...string)) {
@@ -82,21 +73,17 @@ func (m *Module) acquire(ctx context.Context, s coord.Store, r Request) (Grant, 
 	if r.Wait == 0 || r.Ticket != "" {
 		return Acquire(ctx, s, r)
 	}
-	m.mu.Lock()
-	if m.stopping.Err() != nil {
-		m.mu.Unlock()
-		return Grant{}, errStopping
+	if !m.life.Admit() {
+		return Grant{}, coord.ErrStopping
 	}
-	m.leaving.Add(1)
-	m.mu.Unlock()
-	defer m.leaving.Done()
+	defer m.life.Done()
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(m.stopping, cancel)()
+	defer context.AfterFunc(m.life.Context(), cancel)()
 	g, err := Acquire(ctx, s, r)
-	if err != nil && m.stopping.Err() != nil {
-		err = errStopping
+	if err != nil && m.life.Context().Err() != nil {
+		err = coord.ErrStopping
 	}
 	return g, err
 }
@@ -112,8 +99,5 @@ func (m *Module) Run(ctx context.Context) {
 		return getAll(ctx, m.host.Store, names)
 	}, func(locks []Lock) { m.locks.Store(&locks) })
 	<-ctx.Done()
-	m.mu.Lock()
-	m.stop()
-	m.mu.Unlock()
-	m.leaving.Wait()
+	m.life.End()
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
@@ -76,8 +77,8 @@ type line[R request] struct {
 func (l *line[R]) add(m *Module, r R) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.mu.running && !m.start(func() { l.serve(m.ctx) }) {
-		r.header().finish(errStopping)
+	if !l.mu.running && !m.life.Go(func() { l.serve(m.life.Context()) }) {
+		r.header().finish(coord.ErrStopping)
 		return
 	}
 	l.mu.running = true
@@ -113,7 +114,7 @@ func (l *line[R]) serve(ctx context.Context) {
 			return
 		}
 		if ctx.Err() != nil {
-			requests = finishAll(requests, errStopping)
+			requests = finishAll(requests, coord.ErrStopping)
 		}
 		if _, requests = split(requests, func(r R) bool { return r.header().abandoned() }); len(requests) > 0 {
 			requests = l.round(untilArrival, requests)

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"context"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,18 +18,14 @@ const (
 	warningInterval = time.Hour
 )
 
-var errStopping = coord.Errorf(http.StatusServiceUnavailable, "the server is shutting down")
-
 // Module serves the queues at one member or proxy.
 type Module struct {
 	// Immutable after NewModule.
-	host   coord.Host
-	ctx    context.Context // ends with the context of Run. Waits end then, but writes in progress finish
-	cancel context.CancelFunc
+	host coord.Host
+	life *coord.Lifetime // has the goroutines of lines, and the claims in progress. Its end stops waits, but not writes
 
 	member Member // nil at a proxy; immutable after RunAt
 
-	running sync.WaitGroup // the goroutines of lines, and claims in progress
 	space   space
 	listing atomic.Pointer[Listing] // for metrics
 
@@ -60,8 +55,7 @@ type Caller struct {
 
 // NewModule registers the metrics with the host. The caller must call Run.
 func NewModule(host coord.Host) *Module {
-	m := &Module{host: host}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m := &Module{host: host, life: coord.NewLifetime()}
 	m.mu.queues = map[queueplan.Keys]*queue{}
 	m.listing.Store(&Listing{})
 	host.Metrics.GaugesFunc("kvorum_queue_jobs", "Jobs in a queue, by state.", func(yield func(float64, ...string)) {
@@ -100,33 +94,7 @@ func (m *Module) Run(ctx context.Context) {
 		}
 	})
 	<-ctx.Done()
-	m.mu.Lock()
-	m.cancel()
-	m.mu.Unlock()
-	m.running.Wait()
-}
-
-// start runs the goroutine of a line, unless Run has ended.
-func (m *Module) start(serve func()) bool {
-	if !m.admit() {
-		return false
-	}
-	go func() {
-		defer m.running.Done()
-		serve()
-	}()
-	return true
-}
-
-// admit makes Run wait for a call of m.running.Done. It returns false if the module is stopping.
-func (m *Module) admit() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.ctx.Err() != nil {
-		return false
-	}
-	m.running.Add(1)
-	return true
+	m.life.End()
 }
 
 func (m *Module) queue(name string) *queue { return m.queueIn("", name) }

@@ -153,7 +153,7 @@ func (q *queue) claimRound(_ context.Context, requests []*claimCall) []*claimCal
 // writeContext returns the context of a write for several requests. It outlasts the module, so that a host that is stopping still
 // delivers the result.
 func (m *Module) writeContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(m.ctx), callTimeout)
+	return context.WithTimeout(context.WithoutCancel(m.life.Context()), callTimeout)
 }
 
 func newFinder(ctx context.Context, s coord.Store, k queueplan.Keys) *queueplan.Finder {

@@ -123,10 +123,10 @@ func (q *queue) hasClaimed(ctx context.Context, s coord.Store, id string) (bool,
 
 // claim executes one command of a take, for at most one worker. The claim is nil if the response has none.
 func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ...*queuepb.Worker) (*Claim, *queuepb.ClaimResponse, error) {
-	if !q.module.admit() {
-		return nil, nil, errStopping
+	if !q.module.life.Admit() {
+		return nil, nil, coord.ErrStopping
 	}
-	defer q.module.running.Done()
+	defer q.module.life.Done()
 
 	// The command may take effect after its caller has left, so wait for the outcome in any case.
 	ctx, cancel := q.module.writeContext()

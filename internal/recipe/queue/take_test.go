@@ -160,10 +160,10 @@ func TestTake_EndsWhenTheHostStops(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		m, stop := start(t, coord.Host{Store: c.store.Store})
 		time.AfterFunc(time.Second, stop)
-		if _, err := m.Take(t.Context(), c.caller, name, Take{Wait: time.Hour}); err != errStopping {
+		if _, err := m.Take(t.Context(), c.caller, name, Take{Wait: time.Hour}); err != coord.ErrStopping {
 			t.Errorf("the waiting worker: %v", err)
 		}
-		if _, err := m.Put(t.Context(), c.caller, name, Put{}); c.member == nil && err != errStopping {
+		if _, err := m.Put(t.Context(), c.caller, name, Put{}); c.member == nil && err != coord.ErrStopping {
 			t.Errorf("a later producer: %v", err)
 		}
 	})

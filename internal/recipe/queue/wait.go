@@ -64,8 +64,8 @@ func (q *queue) turnRound(untilWoken context.Context, workers []*turnCall) []*tu
 	began, reserved := time.Now(), room.turns.Load()
 	free, revision, err := q.countFree(workers[0].Store)
 	switch {
-	case q.module.ctx.Err() != nil:
-		return finishAll(workers, errStopping)
+	case q.module.life.Context().Err() != nil:
+		return finishAll(workers, coord.ErrStopping)
 	case err != nil:
 		return finishCaller(workers, err)
 	}
@@ -101,7 +101,7 @@ func (room *waitingRoom) endTurn() {
 
 // countFree returns the number of free jobs (Q1). It is only a hint, unless it is 0.
 func (q *queue) countFree(s coord.Store) (free, revision int64, err error) {
-	ctx, cancel := context.WithTimeout(q.module.ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(q.module.life.Context(), callTimeout)
 	defer cancel()
 	count := func(local bool) {
 		ops := []kv.Op{opOf(q.Count(queueplan.Jobs)), opOf(q.Count(queueplan.Claims)), opOf(q.Count(queueplan.Delays))}
@@ -155,9 +155,9 @@ func (q *queue) awaitChange(ctx context.Context, s coord.Store, revision int64) 
 	c := q.waiting.changes
 	if c == nil || c.ctx.Err() != nil {
 		c = &changes{seen: make(chan struct{}, 1)}
-		c.ctx, c.stop = context.WithCancel(q.module.ctx)
+		c.ctx, c.stop = context.WithCancel(q.module.life.Context())
 		notify := func(*pb.WatchResponse) bool { wake.Up(c.seen); return false }
-		q.module.start(func() {
+		q.module.life.Go(func() {
 			defer c.stop()
 			kv.AwaitResponse(c.ctx, s, revision, notify,
 				kv.Changes(q.Folder(queueplan.Jobs), pb.WatchCreateRequest_NODELETE),
