@@ -44,19 +44,22 @@ type Claim struct {
 // belong to only one command. So the commands get the IDs ID#0, ID#1 and so on, and the first one that claims a job ends the take. A
 // repetition, at any host, first sends the same sequence without a worker. It gets the recorded outcomes, and thereby the claim whose
 // response was lost. Its first new command claims nothing, but ends an earlier attempt that is still waiting, which finds that record at
-// its next turn.
+// its next turn. The sequence must have no gap, so a step below format 11, which leaves no record, does not use up its ID.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
 	q, arrived, step := m.queue(name), time.Now(), 0
-	for catchesUp := t.IsRepetition; catchesUp; step++ {
+	for catchesUp := t.IsRepetition; catchesUp; {
 		claim, r, err := q.claim(ctx, c, stepID(t.ID, step))
 		if claim != nil || failover.Transient(err) {
 			return claim, err
 		}
 		catchesUp = r.GetRepeated() // a store that rejects the call has no such record
+		if !LacksService(err) {
+			step++
+		}
 	}
 
 	worker := &queuepb.Worker{Ttl: int64(cmp.Or(t.TTL, TTLDefault)), Name: t.Worker}
-	for waits := true; ctx.Err() == nil; step++ {
+	for waits := true; ctx.Err() == nil; {
 		turn, endTurn := context.WithCancel(ctx)
 		if waits {
 			if hasTurn, err := q.awaitTurn(turn, c, arrived, t.Wait); !hasTurn {
@@ -66,6 +69,9 @@ func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Clai
 		}
 		claim, r, err := q.claim(ctx, c, stepID(t.ID, step), worker)
 		endTurn()
+		if r.GetRecorded() {
+			step++
+		}
 		switch {
 		case claim != nil || err != nil:
 			return claim, err

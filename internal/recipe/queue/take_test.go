@@ -235,6 +235,34 @@ func TestTake_RepetitionDeliversALostClaim(t *testing.T) {
 	})
 }
 
+func TestTake_RepetitionDeliversAClaimOfATakeThatBeganInAnEarlierFormat(t *testing.T) {
+	for _, isRepetition := range []bool{false, true} {
+		withMember(t, func(t *testing.T, c client) {
+			// Before the format is raised, the take loses a race, or else looks for the record of an earlier attempt.
+			c.put(Put{})
+			isRaised := false
+			host := c.atNewHost().as("", func(call memstore.Call) error {
+				switch {
+				case call.Method != "Claim":
+					return call.Execute()
+				case isRaised:
+					c.check(call.Execute())
+					return rpctypes.ErrGRPCTimeout
+				}
+				isRaised = true
+				c.take(Take{}, 1)
+				time.AfterFunc(time.Second, func() { c.put(Put{Attempts: 1}) })
+				return errEarlierFormat
+			})
+			how := Take{ID: "take", Wait: 5 * time.Second, IsRepetition: isRepetition}
+			if _, err := host.module.Take(t.Context(), host.caller, name, how); !coord.Is(err, rpctypes.ErrTimeout) {
+				t.Fatal(err)
+			}
+			c.take(Take{ID: "take", IsRepetition: true}, 2)
+		})
+	}
+}
+
 func TestTake_RepetitionDeliversNoClaimThatHasEnded(t *testing.T) {
 	withMember(t, func(t *testing.T, c client) {
 		c.put(Put{})
