@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
 
@@ -198,10 +199,12 @@ func addLeasedNames(ctx context.Context, s coord.Store, names map[string]bool) (
 	if err != nil {
 		return false, unlessDenied(err)
 	}
+	// A busy queue has hundreds of leases, and each would cost a call.
+	leases := slices.DeleteFunc(all.Leases, func(l *pb.LeaseStatus) bool { return quotaclass.OfLease(l.ID) != quotaclass.Ordinary })
 	var mu sync.Mutex
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(parallel)
-	for _, lease := range all.Leases[:min(len(all.Leases), leasesMax)] {
+	for _, lease := range leases[:min(len(leases), leasesMax)] {
 		calls.Go(func() error {
 			r, err := s.Lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease.ID, Keys: true})
 			mu.Lock()
@@ -215,7 +218,7 @@ func addLeasedNames(ctx context.Context, s coord.Store, names map[string]bool) (
 			return unlessDenied(err)
 		})
 	}
-	return len(all.Leases) <= leasesMax, calls.Wait()
+	return len(leases) <= leasesMax, calls.Wait()
 }
 
 // getAll returns those of the named locks that are in use, sorted by name.

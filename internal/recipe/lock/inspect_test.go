@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 	"github.com/kvorum/kvorum/metric"
@@ -85,6 +87,27 @@ func TestList_FindsTheLocksOfAllClients(t *testing.T) {
 			}
 			return c.Execute()
 		}), false, "team/b")
+	})
+}
+
+func TestList_SkipsTheLeasesOfQueues(t *testing.T) {
+	withStore(t, func(t *testing.T, s *memstore.Store) {
+		for i := range int64(leasesMax + 1) {
+			class := []quotaclass.Class{quotaclass.ProducerLease, quotaclass.WorkerLease}[i%2]
+			if _, err := s.Lease.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: class.LeaseID(i), TTL: 60}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var searched atomic.Int64
+		l, err := List(t.Context(), s.Client(func(c memstore.Call) error {
+			if c.Method == "LeaseTimeToLive" {
+				searched.Add(1)
+			}
+			return c.Execute()
+		}))
+		if err != nil || !l.Complete || searched.Load() > 0 {
+			t.Errorf("%+v after a search of %d leases: %v", l, searched.Load(), err)
+		}
 	})
 }
 
