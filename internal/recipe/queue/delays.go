@@ -22,6 +22,9 @@ const (
 	// clockMargin allows for the difference between the clocks of members. It also lets an undisturbed lease expire first.
 	clockMargin = 2 * time.Second
 
+	// delayInterval is the least wait for the next overdue delay, which gathers a batch.
+	delayInterval = 100 * time.Millisecond
+
 	delayHorizon = time.Hour // later delays are read again instead of being kept in memory
 	delayPage    = 1000
 )
@@ -134,7 +137,7 @@ func endDelays(ctx context.Context, s coord.Store, pending []storedDelay) error 
 			txn.Success = append(txn.Success, kv.Nested(kv.If(kv.Modified(d.key, d.modified), kv.Delete(d.key))))
 		}
 		if len(txn.Success) == 0 {
-			pause.For(ctx, time.Second) // this gathers a batch, and follows a correction of the clock
+			pause.For(ctx, min(max(time.Until(pending[0].overdue), delayInterval), time.Second)) // the clock may be corrected meanwhile
 			continue
 		}
 		if _, err := s.KV.Txn(ctx, txn); err != nil {
