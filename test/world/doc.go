@@ -14,7 +14,7 @@
 // read, sent and written in pieces. Others let a few clients count as a large fleet, or wait for their turns. The same package
 // delays the loops of a member that is frozen or slow.
 //
-// A cutover moves all clients to a standby 100 ms away, by an orderly or a forced promotion, and then back.
+// A cutover moves all clients to a standby 100 ms away, or 20 ms in planned work, by an orderly or a forced promotion, and then back.
 //
 // Requests for keys, transactions, leases, compactions and watches are generated, and package model checks each response
 // and event, including the refusals of permissions. The programs send them through package client. Short-lived visitors of
@@ -61,8 +61,12 @@
 // A third of the runs check G13. They have only planned work, one step at a time, and half of their steps meet a good rollout. No step
 // counts as a fault, so no excuse applies; only G1 still excludes the reads at a superseded source. Four tenants keep a queue and a
 // lock busy: two with package client, one over HTTP and one with the commands. Each call must succeed within two seconds of the longest
-// time that it has taken before the first step. Their jobs have one attempt, and each must run once and in time. The members keep
-// their version, so an upgrade is only a rolling restart here.
+// time that it has taken before the first step. Their jobs have one attempt, and each must run once and in time. No client is
+// behind an HTTP/2 balancer, which G13 does not cover.
+//
+// The members keep their version, so an upgrade is a rolling restart here. Half of the runs that have one, and no distant members,
+// begin in data format 10. They hold it until that restart, after which it must rise. G13 covers a busy queue only from then on. Earlier
+// jobs therefore have several attempts and no time limit, but each enqueue must succeed, and each job must run once.
 //
 // During planned work and single faults, etcd's client also keeps streams that require a leader, and the ended ones are counted.
 //

@@ -42,6 +42,11 @@ var plannedWork = []struct {
 // plan fills a schedule with planned work. An operator does one thing at a time, but half of the steps meet a team's rollout.
 func (g *generator) plan(names []string) {
 	g.Setup = append(slices.DeleteFunc(g.Setup, func(option string) bool { return option == withFleet }), withPlannedWork)
+	// G13 requires clients to list all members, or to use a proxy that does. An HTTP/2 balancer instead fails the calls that it gives
+	// to a stopped member, and some of them, such as a compaction, cannot be repeated.
+	if i := slices.Index(g.Setup, withHTTP2Balancer); i >= 0 {
+		g.Setup[i] = withTCPBalancer
+	}
 	g.drawWorkloads()
 	add := func(name string, targets []string) {
 		s := step{At: duration(between(g.random, time.Second, 2*time.Second)), Burst: len(g.Steps), Action: name}
@@ -63,6 +68,7 @@ func (g *generator) plan(names []string) {
 	if len(names) == 0 && allowsPlannedCutover(g.schedule) && g.chance(25) {
 		add("planned-cutover", nil)
 	}
+	g.drawHeldFormat()
 }
 
 // allowsPlannedCutover keeps a cutover within the conditions of G13. Those exclude an HTTP/2 balancer. And with distant members, the
@@ -88,12 +94,14 @@ func restart(w *world, target string, length time.Duration) {
 	w.awaitHealthy()
 }
 
-// restartAll is the procedure of docs/guides/upgrade.md. The members keep their version.
+// restartAll is the procedure of docs/guides/upgrade.md. The members keep their version, but stop holding the format.
 func restartAll(w *world, _ string, length time.Duration) {
 	for _, i := range w.newRandom().Perm(len(memberNames)) {
 		w.alertPrograms(length)
+		w.releaseFormat(memberNames[i])
 		restart(w, memberNames[i], length/3)
 	}
+	w.awaitRaise()
 }
 
 // awaitHealthy waits until "kvorum status --exit-code" succeeds.

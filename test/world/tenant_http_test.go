@@ -58,8 +58,8 @@ func (f httpFrontend) get(ctx context.Context, key string) error {
 
 const tenancyQueue = "/api/v1/queues/" + tenancyName
 
-func (f httpFrontend) enqueue(ctx context.Context, body string, delay time.Duration) error {
-	return f.do(ctx, fmt.Sprintf("POST %s?attempts=1&delay=%v", tenancyQueue, delay), body)
+func (f httpFrontend) enqueue(ctx context.Context, body string, attempts int, delay time.Duration) error {
+	return f.do(ctx, fmt.Sprintf("POST %s?attempts=%d&delay=%v", tenancyQueue, attempts, delay), body)
 }
 
 func (f httpFrontend) work(running context.Context, handle func(string)) error {

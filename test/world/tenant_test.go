@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 )
 
 // A tenant is an application that must not notice planned work (G13). Unlike a program, it tolerates nothing: each call must
@@ -25,7 +28,7 @@ type tenant struct {
 type frontend interface {
 	put(ctx context.Context, key string) error
 	get(ctx context.Context, key string) error
-	enqueue(ctx context.Context, body string, delay time.Duration) error
+	enqueue(ctx context.Context, body string, attempts int, delay time.Duration) error
 }
 
 // A coordinator is a frontend that also runs jobs, holds locks and registers.
@@ -58,7 +61,7 @@ var tenantNames = []string{directTenantName, proxyTenantName, httpTenantName, co
 type tenancy struct {
 	mu       sync.Mutex
 	usual    map[string]time.Duration // the longest time before the first step, by activity
-	waiting  map[string]time.Duration // when each job that has not run is due; 0 until its enqueue returns
+	waiting  map[string]time.Duration // when each job that has not run is due; 0 until its enqueue returns, and see addUntimedJob
 	released time.Duration            // when the last holder began to release the lock
 }
 
@@ -87,7 +90,8 @@ func (w *world) startTenants() (stop func()) {
 		defer cancel()
 		w.resting.Store(true)
 		defer w.resting.Store(false)
-		time.Sleep(delayMax + 2*extraTime) // for the last jobs to run, or to be overdue
+		time.Sleep(delayMax + delayRounding + 2*extraTime) // for the last jobs to run, or to be overdue
+		w.await(noLostJob, cleanupTime, w.checkAllJobsRan)
 		together(stops...)
 		if left := w.countJobs(); left != (jobCounts{}) {
 			w.unnoticed(fmt.Errorf("jobs are left: %+v", left))
@@ -120,8 +124,14 @@ func (w *world) startTenant(name string) (stop func()) {
 	}
 }
 
-// delayMax is the longest delay of a job. It outlasts most steps.
-const delayMax = 5 * time.Second
+const (
+	// delayMax is the longest delay of a job. It outlasts most steps.
+	delayMax = 5 * time.Second
+
+	// delayRounding is how much longer a delay may last without any planned work; see docs/reference/queues.md. Few jobs have a delay,
+	// so the usual time of a delivery cannot be relied on to include it.
+	delayRounding = time.Second
+)
 
 // run makes calls at an interval until running ends. It completes the calls that it has begun.
 func (t tenant) run(running context.Context, interval time.Duration) {
@@ -180,7 +190,7 @@ func (w *world) checkTimeLocked(activity string, began time.Duration) error {
 		usual = time.Second + 40*w.latency()
 	}
 	if w.redirection.isDistant.Load() {
-		usual += 20 * standbyDistance
+		usual += 20 * w.standbyDistance()
 	}
 	if took := w.now() - max(began, time.Duration(w.redirection.end.Load())); took > usual+extraTime {
 		return fmt.Errorf("it has taken %v, and usually takes up to %v", took, usual)
@@ -190,19 +200,31 @@ func (w *world) checkTimeLocked(activity string, began time.Duration) error {
 
 func (t tenant) addJob(random *rand.Rand) {
 	w, body := t.w, t.w.newName("job")
-	var delay time.Duration
+	var delay, rounding time.Duration
 	if w.runs(jobsWorkload) && random.IntN(16) == 0 {
-		delay = between(random, 2*time.Second, delayMax).Round(time.Second)
+		body, delay, rounding = "delayed-"+body, between(random, 2*time.Second, delayMax).Round(time.Second), delayRounding
 	}
 	w.tenancy.mu.Lock()
 	w.tenancy.waiting[body] = 0
 	w.tenancy.mu.Unlock()
-	t.call("enqueue", func(ctx context.Context) error { return t.enqueue(ctx, body, delay) })
+	if w.upgrade.isPending.Load() && (w.burstSteps.Load() > 0 || delay > 0) { // the others run before the first step
+		t.addUntimedJob(body, delay)
+		return
+	}
+	t.call("enqueue", func(ctx context.Context) error { return t.enqueue(ctx, body, 1, delay) })
 	w.tenancy.mu.Lock()
 	defer w.tenancy.mu.Unlock()
 	if _, ok := w.tenancy.waiting[body]; ok {
-		w.tenancy.waiting[body] = w.now() + delay
+		w.tenancy.waiting[body] = w.now() + delay + rounding
 	}
+}
+
+// addUntimedJob adds a job in an earlier data format, where G13 does not cover a busy queue: hosts compete, and a lost claim costs an
+// attempt. The call must still succeed, and the job must run once.
+func (t tenant) addUntimedJob(body string, delay time.Duration) {
+	ctx, cancel := context.WithTimeout(t.ctx, recoveryTime)
+	defer cancel()
+	t.check("enqueue", t.enqueue(ctx, body, queue.AttemptsDefault, delay))
 }
 
 const deliveryActivity = "delivery"
@@ -229,6 +251,16 @@ func (w *world) checkDueJobs() error {
 		if err := w.checkTimeLocked(deliveryActivity, due); due > 0 && err != nil {
 			return fmt.Errorf("%s has reached no worker: %w", body, err)
 		}
+	}
+	return nil
+}
+
+// checkAllJobsRan also covers the jobs that are never due.
+func (w *world) checkAllJobsRan() error {
+	w.tenancy.mu.Lock()
+	defer w.tenancy.mu.Unlock()
+	if len(w.tenancy.waiting) > 0 {
+		return fmt.Errorf("these jobs have not run: %v", slices.Sorted(maps.Keys(w.tenancy.waiting)))
 	}
 	return nil
 }
@@ -309,8 +341,8 @@ func (f clientFrontend) get(ctx context.Context, key string) error {
 	return err
 }
 
-func (f clientFrontend) enqueue(ctx context.Context, body string, delay time.Duration) error {
-	_, err := f.c.Enqueue(ctx, tenancyName, []byte(body), &client.EnqueueOptions{Attempts: 1, Delay: delay})
+func (f clientFrontend) enqueue(ctx context.Context, body string, attempts int, delay time.Duration) error {
+	_, err := f.c.Enqueue(ctx, tenancyName, []byte(body), &client.EnqueueOptions{Attempts: attempts, Delay: delay})
 	return err
 }
 
@@ -354,6 +386,6 @@ func (f commandFrontend) put(ctx context.Context, key string) error {
 }
 func (f commandFrontend) get(ctx context.Context, key string) error { return f.run(ctx, "get", key) }
 
-func (f commandFrontend) enqueue(ctx context.Context, body string, delay time.Duration) error {
-	return f.run(ctx, "enqueue", tenancyName, body, "--attempts=1", fmt.Sprint("--delay=", delay))
+func (f commandFrontend) enqueue(ctx context.Context, body string, attempts int, delay time.Duration) error {
+	return f.run(ctx, "enqueue", tenancyName, body, fmt.Sprint("--attempts=", attempts), fmt.Sprint("--delay=", delay))
 }
