@@ -25,6 +25,9 @@ const (
 	// delayInterval is the least wait for the next overdue delay, which gathers a batch.
 	delayInterval = 100 * time.Millisecond
 
+	// epochInterval is how soon a member notices that it leads. A delay may already be overdue by then.
+	epochInterval = 250 * time.Millisecond
+
 	delayHorizon = time.Hour // later delays are read again instead of being kept in memory
 	delayPage    = 1000
 )
@@ -53,7 +56,7 @@ func (m *Module) superviseDelays(ctx context.Context) {
 		if epoch != (LeaseEpoch{}) {
 			ending.Go(func() { m.endInterruptedDelays(during) })
 		}
-		for pause.For(ctx, time.Second) && m.member.LeaseEpoch() == epoch {
+		for pause.For(ctx, epochInterval) && m.member.LeaseEpoch() == epoch {
 		}
 		end()
 		ending.Wait()
@@ -85,7 +88,8 @@ func (m *Module) endInterruptedDelays(ctx context.Context) {
 	}
 }
 
-// A delayScan reads the delays of all queues that existed at its first read.
+// A delayScan reads the delays of all queues that existed at its first read. Only that read is linearizable, since the others would each
+// wait for a quorum, and the member's own state is at least as new.
 type delayScan struct {
 	store    coord.Store
 	revision int64 // of that read
@@ -93,19 +97,25 @@ type delayScan struct {
 
 // read returns the delays that are overdue before a time, in that order, and whether there are others.
 func (s *delayScan) read(ctx context.Context, before time.Time) (soon []storedDelay, hasLater bool, _ error) {
-	for name, err := range names(ctx, s.store, kv.Prefix(Prefix)) {
+	if s.revision == 0 {
+		r, err := s.store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(Prefix)})
+		if err != nil {
+			return nil, false, err
+		}
+		s.revision = r.Header.Revision
+	}
+	all := kv.Prefix(Prefix)
+	all.Serializable = true
+	for name, err := range names(ctx, s.store, all) {
 		if err != nil {
 			return nil, false, err
 		}
 		page := kv.Prefix(keysOf(name).Folder(queueplan.Delays))
-		page.Limit = delayPage
+		page.Limit, page.Serializable = delayPage, true
 		for more := true; more; {
 			r, err := s.store.KV.Range(ctx, page)
 			if err != nil {
 				return nil, false, err
-			}
-			if s.revision == 0 {
-				s.revision = r.Header.Revision
 			}
 			for _, pair := range r.Kvs {
 				switch due, err := time.Parse(time.RFC3339Nano, string(pair.Value)); {

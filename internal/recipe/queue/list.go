@@ -111,7 +111,9 @@ func names(ctx context.Context, s coord.Store, ranges ...*pb.RangeRequest) iter.
 		from := ""
 		for _, within := range ranges {
 			for from = max(from, string(within.Key)); from < string(within.RangeEnd); {
-				r, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(from), RangeEnd: within.RangeEnd, KeysOnly: true, Limit: 1})
+				r, err := s.KV.Range(ctx, &pb.RangeRequest{
+					Key: []byte(from), RangeEnd: within.RangeEnd, KeysOnly: true, Limit: 1, Serializable: within.Serializable,
+				})
 				if err != nil {
 					yield("", err)
 					return
