@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/knob"
 )
 
 // The machines that only planned runs use.
@@ -42,11 +44,7 @@ var plannedWork = []struct {
 // plan fills a schedule with planned work. An operator does one thing at a time, but half of the steps meet a team's rollout.
 func (g *generator) plan(names []string) {
 	g.Setup = append(slices.DeleteFunc(g.Setup, func(option string) bool { return option == withFleet }), withPlannedWork)
-	// G13 requires clients to list all members, or to use a proxy that does. An HTTP/2 balancer instead fails the calls that it gives
-	// to a stopped member, and some of them, such as a compaction, cannot be repeated.
-	if i := slices.Index(g.Setup, withHTTP2Balancer); i >= 0 {
-		g.Setup[i] = withTCPBalancer
-	}
+	g.fitSetupToTenants()
 	g.drawWorkloads()
 	add := func(name string, targets []string) {
 		s := step{At: duration(between(g.random, time.Second, 2*time.Second)), Burst: len(g.Steps), Action: name}
@@ -69,6 +67,23 @@ func (g *generator) plan(names []string) {
 		add("planned-cutover", nil)
 	}
 	g.drawHeldFormat()
+}
+
+// fitSetupToTenants removes what would disturb a planned run even without a fault of the product.
+func (g *generator) fitSetupToTenants() {
+	// G13 requires clients to list all members, or to use a proxy that does. An HTTP/2 balancer instead fails the calls that it gives
+	// to a stopped member, and some of them, such as a compaction, cannot be repeated.
+	if i := slices.Index(g.Setup, withHTTP2Balancer); i >= 0 {
+		g.Setup[i] = withTCPBalancer
+	}
+	// The tenants' queue has hundreds of leases and thousands of keys. With a round trip for each, the leases that end together after
+	// an election would delay jobs for seconds, and each read of the root folder would take minutes.
+	if g.has(withDistance) {
+		delete(g.Limits, knob.LeaseExpiry.Name)
+	}
+	if g.has(withRootFolder) {
+		delete(g.Limits, knob.FolderPage.Name)
+	}
 }
 
 // allowsPlannedCutover keeps a cutover within the conditions of G13. Those exclude an HTTP/2 balancer. And with distant members, the
