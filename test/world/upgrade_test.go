@@ -92,6 +92,7 @@ func (w *world) awaitRaise() {
 
 // probeQueueCommands succeeds if the state machine executes the commands of queues. It writes nothing.
 func (w *world) probeQueueCommands(ctx context.Context) error {
-	_, err := queuepb.NewQueuesClient(w.observer.Etcd().ActiveConnection()).Claim(ctx, &queuepb.ClaimRequest{Queue: tenancyName, Probe: true})
+	queues := queuepb.NewQueuesClient(w.observer.Etcd().ActiveConnection())
+	_, err := queues.Claim(ctx, &queuepb.ClaimRequest{Queue: tenancyName, Probe: true})
 	return err
 }
