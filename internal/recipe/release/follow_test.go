@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -68,6 +69,46 @@ func TestFollow_LetsASlowHealthCheckFinishUnlessItDelaysNewerContent(t *testing.
 		equal(t, content(), "a=2 b=edit")
 		must(t, end()) // the canceled check is no failure
 	})
+}
+
+func TestFollow_ReportsACanceledCallbackOnlyIfTheProgramKeepsRunning(t *testing.T) {
+	for _, tt := range []struct {
+		callback string
+		stops    bool
+	}{{"Apply", true}, {"Health", true}, {"Apply", false}, {"Health", false}} {
+		withFolder(t, func(t *testing.T, f fixture) {
+			f.publish("a=1")
+			var isCanceled atomic.Bool
+			result := func(callback string) error {
+				if callback == tt.callback && isCanceled.Load() {
+					return fmt.Errorf("ping: %w", context.Canceled)
+				}
+				return nil
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			go func() {
+				_ = f.Follow(ctx, Machine{Name: "m"}, Handler{
+					Apply:  func(context.Context, Content) error { return result("Apply") },
+					Health: func(context.Context) error { return result("Health") },
+				})
+			}()
+			time.Sleep(time.Second)
+
+			isCanceled.Store(true)
+			end := f.start("a=2", "1")
+			if !tt.stops {
+				wantError(t, end(), "ping: context canceled")
+				return
+			}
+			time.Sleep(2 * time.Second) // its other parts finish their work
+			stop()
+			time.Sleep(time.Second)
+			restarted := f.follow("m")
+			must(t, end())
+			equal(t, strings.HasSuffix(restarted.history(), "a=2"), true)
+		})
+	}
 }
 
 func TestFollow_ReportsAnApplyThatOutlastsItsDeadline(t *testing.T) {

@@ -33,6 +33,11 @@ const (
 	// applyGrace is how long Target.Apply may continue with a withdrawn candidate. Stopping it at once would interrupt a
 	// working restart because another machine has failed.
 	applyGrace = 30 * time.Second
+
+	// stopGrace is how long the result of a callback that the program itself has canceled waits for the end of Run. A program
+	// that shuts down cancels its own context first, and stops following last. Its error says nothing about the content, and
+	// would roll a good release back.
+	stopGrace = 5 * time.Second
 )
 
 // ErrWithdrawn is the cause that ends the callbacks of a candidate whose rollout has failed.
@@ -303,6 +308,11 @@ func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool
 	t := f.Targets[index]
 	selected, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
+	defer func() {
+		if f.reporter != nil && errors.Is(err, context.Canceled) {
+			pause.For(selected, stopGrace)
+		}
+	}()
 	if s.IsCandidate() {
 		t.setCandidate(s.Release, withdraw)
 		defer t.setCandidate(0, nil)
