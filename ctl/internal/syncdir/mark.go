@@ -29,7 +29,7 @@ func (m mark) suffix() string {
 	return "." + m.of
 }
 
-func (m mark) hasAttribute() bool { return hasFlag(m.dir, m.attribute()) }
+func (m mark) hasAttribute() bool { return durable.Attribute(m.dir, m.attribute()) != "" }
 
 func (m mark) exists() bool {
 	_, err := os.Lstat(m.file())

@@ -7,6 +7,5 @@ import (
 	"os"
 )
 
-func hasFlag(string, string) bool       { return false }
 func setFlag(*os.File, string) error    { return errors.ErrUnsupported }
 func removeFlag(*os.File, string) error { return errors.ErrUnsupported }

@@ -3,7 +3,7 @@ package durable
 import "os"
 
 // Attribute returns an extended attribute of a file, or "" if it has none. It follows symbolic links.
-func Attribute(path, name string) string { return string(readAttributes(Resolve(path))[name]) }
+func Attribute(path, name string) string { return string(readAttribute(Resolve(path), name)) }
 
 // SetAttribute sets an extended attribute of a regular file, if the file system and the permissions allow it.
 func (r Replacer) SetAttribute(path, name, value string) {

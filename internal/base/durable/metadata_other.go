@@ -11,4 +11,6 @@ func metadataOf(info fs.FileInfo) metadata { return metadata{mode: info.Mode(), 
 
 func readAttributes(string) map[string][]byte { return nil }
 
+func readAttribute(string, string) []byte { return nil }
+
 func setAttribute(*os.File, string, []byte) {}

@@ -22,9 +22,14 @@ func readAttributes(path string) map[string][]byte {
 	attributes := map[string][]byte{}
 	names := readSized(func(b []byte) (int, error) { return unix.Llistxattr(path, b) })
 	for name := range strings.FieldsFuncSeq(string(names), func(r rune) bool { return r == 0 }) {
-		attributes[name] = readSized(func(b []byte) (int, error) { return unix.Lgetxattr(path, name, b) })
+		attributes[name] = readAttribute(path, name)
 	}
 	return attributes
+}
+
+// readAttribute returns one extended attribute, or nil. Unlike readAttributes, it succeeds while another one is being added.
+func readAttribute(path, name string) []byte {
+	return readSized(func(b []byte) (int, error) { return unix.Lgetxattr(path, name, b) })
 }
 
 // readSized makes a system call that returns the size of its result if it gets no buffer. It returns nil on failure.
