@@ -46,11 +46,16 @@ func reduce(s schedule, begun int, fails func(schedule) bool) schedule {
 		}
 	}
 	for _, workload := range workloads {
-		if hasPrograms(s) && s.runs(workload) && len(s.Without) < len(workloads)-1 {
+		if hasPrograms(s) && s.runs(workload) && !s.needs(workload) && len(s.Without) < len(workloads)-1 {
 			try(func(s *schedule) { s.Without = append(s.Without, workload) })
 		}
 	}
 	return s
+}
+
+// needs reports whether a step would fail for the mere lack of a workload, which a reduction would take for the original failure.
+func (s schedule) needs(workload string) bool {
+	return workload == folderWorkload && slices.ContainsFunc(s.Steps, func(one step) bool { return one.InRollout })
 }
 
 // keepOnly leaves a range of the steps, without idle time before them.
@@ -78,5 +83,13 @@ func TestReduce_KeepsOnlyWhatTheFailureNeeds(t *testing.T) {
 	want.Limits, want.Without = map[string]int{"b": 2}, []string{keysWorkload, lockWorkload, registryWorkload, folderWorkload}
 	if got.String() != want.String() {
 		t.Errorf("got %v\nwant %v", got, want)
+	}
+}
+
+func TestReduce_KeepsTheMachinesOfARollout(t *testing.T) {
+	s := schedule{Steps: []step{{Action: "a", InRollout: true}}}
+	got := reduce(s, 1, func(s schedule) bool { return len(s.Steps) == 1 })
+	if !got.runs(folderWorkload) || got.runs(jobsWorkload) {
+		t.Errorf("got %v, want only the workload %s", got, folderWorkload)
 	}
 }

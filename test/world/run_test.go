@@ -86,7 +86,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// runSeed returns the output of a run. If that fails, it reports a reduced schedule.
+// runSeed returns the output of a run. If that fails, it reports the failure, and then that of a reduced schedule,
+// which breaks the same guarantee but may have another cause.
 func runSeed(t *testing.T, seed uint64) string {
 	s := generate(seed, strings.FieldsFunc(*actionsFlag, func(r rune) bool { return r == ',' }))
 	s.Strict = !usesFixedSeeds()
@@ -94,7 +95,12 @@ func runSeed(t *testing.T, seed uint64) string {
 	if found == nil {
 		return output
 	}
-	if *reduceFlag {
+	const saving = "save this as testdata/NAME.json"
+	t.Errorf("%s\nRepeat it with -seed %d -runs 1 -actions=%s, or %s:\n%v", found.output, seed, *actionsFlag, saving, s)
+	if !*reduceFlag {
+		return output
+	}
+	t.Run("reduced", func(t *testing.T) { // it has its own directory for the log
 		s = reduce(s, len(begunLine.FindAllString(found.output, -1)), func(s schedule) bool {
 			again := execute(t, s)
 			if again == nil || again.kind != found.kind {
@@ -103,8 +109,8 @@ func runSeed(t *testing.T, seed uint64) string {
 			found = again
 			return true
 		})
-	}
-	t.Errorf("%s\nRepeat it with -seed %d -runs 1 -actions=%s, or save this as testdata/NAME.json:\n%v", found.output, seed, *actionsFlag, s)
+		t.Errorf("%s\nTo repeat it, %s:\n%v", found.output, saving, s)
+	})
 	return output
 }
 
