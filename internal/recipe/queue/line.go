@@ -2,6 +2,7 @@ package queue
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -9,37 +10,24 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
-// call is a request that waits in a line.
-type call struct {
+// call is a request that waits in a line for its result.
+type call[Request, Result any] struct {
 	Caller
-	ctx  context.Context
-	done chan struct{}
-	err  error // this and the results are set before done is closed
-}
+	ctx     context.Context
+	request Request
 
-func newCall(ctx context.Context, c Caller) call {
-	return call{Caller: c, ctx: ctx, done: make(chan struct{})}
+	done   chan struct{} // closed after result and err are set
+	result Result
+	err    error
 }
-
-func (c *call) header() *call { return c }
 
 // abandoned reports whether the caller has stopped waiting. After a freeze, the timer of its deadline may not have fired yet.
-func (c *call) abandoned() bool {
+func (c *call[_, _]) abandoned() bool {
 	deadline, limited := c.ctx.Deadline()
 	return c.ctx.Err() != nil || (limited && time.Now().After(deadline))
 }
 
-// wait returns the error of the call once it is finished.
-func (c *call) wait() error {
-	select {
-	case <-c.done:
-		return c.err
-	case <-c.ctx.Done():
-		return c.ctx.Err()
-	}
-}
-
-func (c *call) isFinished() bool {
+func (c *call[_, _]) isFinished() bool {
 	select {
 	case <-c.done:
 		return true
@@ -48,48 +36,64 @@ func (c *call) isFinished() bool {
 	}
 }
 
-func (c *call) finish(err error) {
+func (c *call[_, Result]) finish(result Result) {
+	c.result = result
+	close(c.done)
+}
+
+func (c *call[_, _]) fail(err error) {
 	c.err = err
 	close(c.done)
 }
 
-type request interface{ header() *call }
-
 // A line combines the concurrent requests of one kind for one queue. One goroutine serves them in rounds, and exists only while there
 // are any. So the more of them there are, the more share a read or a transaction.
-type line[R request] struct {
-	// round serves some of the requests, and returns the others. It may wait, but must return when ctx ends:
-	// that happens when the next request arrives.
-	round func(ctx context.Context, requests []R) (rest []R)
+type line[Request, Result any] struct {
+	life *coord.Lifetime
 
-	// idle, if not nil, is called when the last request has left. It must not block.
+	// round serves some of the calls, and returns the others. It may wait, but must return when ctx ends:
+	// that happens when the next call arrives.
+	round func(ctx context.Context, calls []*call[Request, Result]) (rest []*call[Request, Result])
+
+	// idle, if not nil, is called when the last call has left. It must not block.
 	idle func()
 
 	mu struct {
 		sync.Mutex
-		arrived []R
+		arrived []*call[Request, Result]
 		running bool
 		wake    context.CancelFunc // cancels the context of the current round
 	}
 }
 
-// add appends a request to the line.
-func (l *line[R]) add(m *Module, r R) {
+// do appends a request to the line, and waits until a round has served it or ctx ends.
+func (l *line[Request, Result]) do(ctx context.Context, caller Caller, request Request) (none Result, _ error) {
+	c := &call[Request, Result]{Caller: caller, ctx: ctx, request: request, done: make(chan struct{})}
+	l.add(c)
+	select {
+	case <-c.done:
+		return c.result, c.err
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+}
+
+func (l *line[Request, Result]) add(c *call[Request, Result]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.mu.running && !m.life.Go(func() { l.serve(m.life.Context()) }) {
-		r.header().finish(coord.ErrStopping)
+	if !l.mu.running && !l.life.Go(l.serve) {
+		c.fail(coord.ErrStopping)
 		return
 	}
 	l.mu.running = true
-	l.mu.arrived = append(l.mu.arrived, r)
+	l.mu.arrived = append(l.mu.arrived, c)
 	if l.mu.wake != nil {
 		l.mu.wake()
 	}
 }
 
 // wake ends the wait of the current round.
-func (l *line[R]) wake() {
+func (l *line[_, _]) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.wake != nil {
@@ -97,13 +101,14 @@ func (l *line[R]) wake() {
 	}
 }
 
-func (l *line[R]) serve(ctx context.Context) {
-	var requests []R
+func (l *line[Request, Result]) serve() {
+	ctx := l.life.Context()
+	var calls []*call[Request, Result]
 	for {
 		untilArrival, wake := context.WithCancel(ctx)
 		l.mu.Lock()
-		requests, l.mu.arrived, l.mu.wake = append(requests, l.mu.arrived...), nil, wake
-		idle := len(requests) == 0
+		calls, l.mu.arrived, l.mu.wake = append(calls, l.mu.arrived...), nil, wake
+		idle := len(calls) == 0
 		l.mu.running = !idle
 		if idle && l.idle != nil {
 			l.idle()
@@ -114,30 +119,28 @@ func (l *line[R]) serve(ctx context.Context) {
 			return
 		}
 		if ctx.Err() != nil {
-			requests = finishAll(requests, coord.ErrStopping)
+			calls = failAll(calls, coord.ErrStopping)
 		}
-		if _, requests = split(requests, func(r R) bool { return r.header().abandoned() }); len(requests) > 0 {
-			requests = l.round(untilArrival, requests)
+		if calls = slices.DeleteFunc(calls, (*call[Request, Result]).abandoned); len(calls) > 0 {
+			calls = l.round(untilArrival, calls)
 		}
 		wake()
 	}
 }
 
-// finishAll gives all requests the same result, and returns none.
-func finishAll[R request](requests []R, err error) []R {
-	for _, r := range requests {
-		r.header().finish(err)
+// failAll gives all calls the same error, and returns none.
+func failAll[Request, Result any](calls []*call[Request, Result], err error) []*call[Request, Result] {
+	for _, c := range calls {
+		c.fail(err)
 	}
 	return nil
 }
 
-// finishCaller gives an error to the requests that have the credentials of the first, and returns the others. A transient error
+// failCaller gives an error to the calls that have the credentials of the first, and returns the others. A transient error
 // concerns all, since another member may be able to serve them.
-func finishCaller[R request](requests []R, err error) []R {
-	failed, others := split(requests, func(r R) bool {
-		return failover.Transient(err) || r.header().Key == requests[0].header().Key
-	})
-	finishAll(failed, err)
+func failCaller[Request, Result any](calls []*call[Request, Result], err error) []*call[Request, Result] {
+	failed, others := split(calls, func(c *call[Request, Result]) bool { return failover.Transient(err) || c.Key == calls[0].Key })
+	failAll(failed, err)
 	return others
 }
 

@@ -111,6 +111,7 @@ func (m *Module) queueIn(namespace, name string) *queue {
 		}
 		q = &queue{Keys: prefix, name: name, module: m}
 		q.producerLeases, q.workerLeases = newLeases(q, quotaclass.ProducerLease), newLeases(q, quotaclass.WorkerLease)
+		q.waiting.line.life, q.race.enqueues.life, q.race.claims.life = m.life, m.life, m.life
 		q.waiting.line.round, q.waiting.line.idle = q.turnRound, q.waiting.stopWatching
 		q.race.enqueues.round, q.race.claims.round = q.enqueueRound, q.claimRound
 		m.mu.queues[prefix] = q

@@ -16,31 +16,22 @@ import (
 // if another host has changed the queue in between. The commands of one host wait in lines, so that they do not compete with each
 // other, and those of one caller share a transaction.
 type race struct {
-	enqueues line[*enqueueCall]
-	claims   line[*claimCall]
+	enqueues line[*queuepb.EnqueueCommand, *queuepb.PutResponse]
+	claims   line[*queuepb.ClaimCommand, *queuepb.ClaimResponse] // each command has one claimant
 
 	// Owned by the goroutine of claims.
 	cursor int64
 	misses int
 }
 
-type enqueueCall struct {
-	call
-	command *queuepb.EnqueueCommand
-	added   queueplan.Added
-}
+type (
+	enqueueCall = call[*queuepb.EnqueueCommand, *queuepb.PutResponse]
+	claimCall   = call[*queuepb.ClaimCommand, *queuepb.ClaimResponse]
+)
 
 // raceToAdd appends a job. It races with other hosts until it succeeds.
 func (q *queue) raceToAdd(ctx context.Context, c Caller, p Put) (Added, error) {
-	execute := func(ctx context.Context, c Caller, command *queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
-		r := &enqueueCall{call: newCall(ctx, c), command: command}
-		q.race.enqueues.add(q.module, r)
-		if err := r.wait(); err != nil {
-			return nil, err
-		}
-		return &queuepb.PutResponse{Id: r.added.ID, Duplicate: r.added.Duplicate}, nil
-	}
-	r, err := q.add(ctx, c, p.encode(), false, execute)
+	r, err := q.add(ctx, c, p.encode(), false, q.race.enqueues.do)
 	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
 }
 
@@ -54,12 +45,12 @@ func (q *queue) enqueueRound(_ context.Context, requests []*enqueueCall) []*enqu
 		if r.Key != requests[0].Key {
 			return false
 		}
-		ops += len(queueplan.EnqueueOutline(r.command).Success)
-		bytes += len(r.command.Job.Body) + len(r.command.Job.Key)
+		ops += len(queueplan.EnqueueOutline(r.request).Success)
+		bytes += len(r.request.Job.Body) + len(r.request.Job.Key)
 		if ops > batchOpsMax || bytes > batchBytesMax || len(commands) == batchOpsMax {
 			return false
 		}
-		commands = append(commands, r.command)
+		commands = append(commands, r.request)
 		return true
 	})
 
@@ -67,12 +58,11 @@ func (q *queue) enqueueRound(_ context.Context, requests []*enqueueCall) []*enqu
 	for i, r := range batch {
 		switch {
 		case err != nil:
-			r.finish(err)
+			r.fail(err)
 		case results[i].Refusal != nil:
-			r.finish(results[i].Refusal)
+			r.fail(results[i].Refusal)
 		default:
-			r.added = results[i]
-			r.finish(nil)
+			r.finish(&queuepb.PutResponse{Id: results[i].ID, Duplicate: results[i].Duplicate})
 		}
 	}
 	return rest
@@ -90,35 +80,19 @@ func (q *queue) commitJobs(ctx context.Context, s coord.Store, commands []*queue
 	}
 }
 
-type claimCall struct {
-	call
-	command *queuepb.ClaimCommand // has one claimant
-	claims  []*queuepb.Claim      // empty if no job is free
-}
-
-// raceToClaim executes the command of one worker. It races with other hosts until it succeeds, or no job is free.
-func (q *queue) raceToClaim(ctx context.Context, c Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
-	r := &claimCall{call: newCall(ctx, c), command: command}
-	q.race.claims.add(q.module, r)
-	if err := r.wait(); err != nil {
-		return nil, err
-	}
-	return &queuepb.ClaimResponse{Claims: r.claims}, nil
-}
-
 // missesMax limits the consecutive searches that find none of the jobs which the counts have promised. Usually
 // other hosts were faster, but keys that were put into the queue by hand would have the same effect forever.
 const missesMax = 5
 
-// claimRound claims jobs for the first workers of the first caller.
+// claimRound claims jobs for the first workers of the first caller. A worker stays in the line until it has a job, or none is free.
 func (q *queue) claimRound(_ context.Context, requests []*claimCall) []*claimCall {
 	ctx, cancel := q.module.writeContext()
 	defer cancel()
 	first := requests[0]
-	command := &queuepb.ClaimCommand{Time: first.command.Time}
+	command := &queuepb.ClaimCommand{Time: first.request.Time}
 	batch, _ := split(requests, func(r *claimCall) bool { return r.Key == first.Key })
 	for _, r := range batch[:min(len(batch), queueplan.ClaimantsMax)] {
-		command.Claimants = append(command.Claimants, r.command.Claimants...)
+		command.Claimants = append(command.Claimants, r.request.Claimants...)
 	}
 
 	f := newFinder(ctx, first.Store, q.Keys)
@@ -127,24 +101,26 @@ func (q *queue) claimRound(_ context.Context, requests []*claimCall) []*claimCal
 	q.race.cursor = f.Cursor
 	switch {
 	case err != nil:
-		return finishCaller(requests, err)
+		return failCaller(requests, err)
 	case len(p.Txn.Success) == 0 && f.Free > 0 && q.race.misses < missesMax:
 		q.race.misses++
 		return requests
 	}
 	q.race.misses = 0
 	if len(p.Txn.Success) == 0 {
-		return finishAll(requests, nil)
+		for _, r := range requests {
+			r.finish(new(queuepb.ClaimResponse))
+		}
+		return nil
 	}
 
 	written, err := first.Store.KV.Txn(coord.WithQuotaReserve(ctx), p.Txn)
 	if err != nil {
-		return finishCaller(requests, err) // claims that were written nevertheless will expire
+		return failCaller(requests, err) // claims that were written nevertheless will expire
 	}
 	for i, claim := range p.Claims(written) {
 		if claim != nil {
-			batch[i].claims = []*queuepb.Claim{claim}
-			batch[i].finish(nil)
+			batch[i].finish(&queuepb.ClaimResponse{Claims: []*queuepb.Claim{claim}})
 		}
 	}
 	return slices.DeleteFunc(requests, (*claimCall).isFinished)

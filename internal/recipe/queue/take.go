@@ -140,7 +140,7 @@ func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ..
 	began := time.Now()
 	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(id.attach(ctx), &queuepb.ClaimRequest{Queue: q.name, Workers: workers})
 	if LacksService(err) && len(workers) > 0 {
-		r, err = q.assign(ctx, c, workers, q.raceToClaim)
+		r, err = q.assign(ctx, c, workers, q.race.claims.do)
 	}
 	if err != nil || len(r.Claims) == 0 || r.Claims[0].Receipt == "" {
 		return nil, r, err

@@ -20,7 +20,7 @@ import (
 // share one watch and one count, and only as many get a turn as jobs are free. A worker then claims its job itself, so that a slow one
 // delays no other.
 type waitingRoom struct {
-	line   line[*turnCall]
+	line   line[waiter, bool]
 	reader atomic.Pointer[string] // the last caller whose permission was checked
 	turns  atomic.Int64           // those that have not ended, and for which a job is reserved
 	missed atomic.Bool            // a turn has found no job, so the counts may be wrong
@@ -28,11 +28,10 @@ type waitingRoom struct {
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
 
-type turnCall struct {
-	call
-	arrived, deadline time.Time
-	hasTurn           bool
-}
+type waiter struct{ arrived, deadline time.Time }
+
+// The result of a turnCall is whether the worker has a turn.
+type turnCall = call[waiter, bool]
 
 // awaitTurn waits until a job is probably free for a worker, for up to wait since its arrival. The turn ends with ctx.
 func (q *queue) awaitTurn(ctx context.Context, c Caller, arrived time.Time, wait time.Duration) (hasTurn bool, _ error) {
@@ -43,12 +42,7 @@ func (q *queue) awaitTurn(ctx context.Context, c Caller, arrived time.Time, wait
 		}
 		q.waiting.reader.Store(&c.Key)
 	}
-	r := &turnCall{call: newCall(ctx, c), arrived: arrived, deadline: arrived.Add(wait)}
-	q.waiting.line.add(q.module, r)
-	if err := r.wait(); err != nil {
-		return false, err
-	}
-	return r.hasTurn, nil
+	return q.waiting.line.do(ctx, c, waiter{arrived: arrived, deadline: arrived.Add(wait)})
 }
 
 // checkReader returns an error unless a caller may read the queue.
@@ -65,29 +59,31 @@ func (q *queue) turnRound(untilWoken context.Context, workers []*turnCall) []*tu
 	free, revision, err := q.countFree(workers[0].Store)
 	switch {
 	case q.module.life.Context().Err() != nil:
-		return finishAll(workers, coord.ErrStopping)
+		return failAll(workers, coord.ErrStopping)
 	case err != nil:
-		return finishCaller(workers, err)
+		return failCaller(workers, err)
 	}
 
-	slices.SortStableFunc(workers, func(a, b *turnCall) int { return a.arrived.Compare(b.arrived) }) // one that has missed keeps its place
+	// A worker whose turn has found no job keeps its place.
+	slices.SortStableFunc(workers, func(a, b *turnCall) int { return a.request.arrived.Compare(b.request.arrived) })
 	var rest []*turnCall
 	for i, r := range workers {
-		isLate := !began.Before(r.deadline)
+		isLate := !began.Before(r.request.deadline)
 		// A reserved job may already be claimed, and so be missing twice. That must not end a take.
-		if r.hasTurn = int64(i) < free-reserved || (isLate && free > 0); r.hasTurn {
+		switch {
+		case int64(i) < free-reserved, isLate && free > 0:
 			room.turns.Add(1)
 			context.AfterFunc(r.ctx, room.endTurn)
-		}
-		if r.hasTurn || isLate {
-			r.finish(nil)
-		} else {
+			r.finish(true)
+		case isLate:
+			r.finish(false)
+		default:
 			rest = append(rest, r)
 		}
 	}
 	if len(rest) > 0 {
-		next := slices.MinFunc(rest, func(a, b *turnCall) int { return a.deadline.Compare(b.deadline) })
-		waiting, cancel := context.WithDeadline(untilWoken, next.deadline)
+		next := slices.MinFunc(rest, func(a, b *turnCall) int { return a.request.deadline.Compare(b.request.deadline) })
+		waiting, cancel := context.WithDeadline(untilWoken, next.request.deadline)
 		defer cancel()
 		q.awaitChange(waiting, rest[0].Store, revision)
 	}
