@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -100,8 +101,11 @@ func BenchmarkLongQueue(b *testing.B) {
 	s, takes := cluster.Start(b, cluster.Options{}).User(), min(b.N, 1000)
 	m, c := host(b), queue.Caller{Store: coord.NewStore(s.Conn())}
 	fill := func(name string, jobs int, delay time.Duration) {
+		job := &queuepb.Job{
+			Body: []byte(benchJob), Delay: int64(delay), Attempts: queue.AttemptsDefault, LengthMax: queue.LengthMax, KeyTtl: int64(queue.KeyTTLDefault),
+		}
 		parallel(b, 200, jobs, func(int) error {
-			_, err := m.Put(context.Background(), c, name, queue.Put{Body: []byte(benchJob), Delay: delay})
+			_, _, err := m.Put(context.Background(), c, name, job, queue.RequestID{})
 			return err
 		})
 	}

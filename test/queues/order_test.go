@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
@@ -53,8 +54,9 @@ func TestQueue_TakesOldestFreeJob(t *testing.T) {
 	ctx, c := t.Context(), queue.Caller{Store: coord.NewStore(conn)}
 	hosts := []*queue.Module{host(t), host(t)}
 	const jobs, claimed = 1500, 1200
+	job := &queuepb.Job{Attempts: queue.AttemptsMax, LengthMax: queue.LengthMax, KeyTtl: int64(queue.KeyTTLDefault)}
 	parallel(t, 100, jobs, func(i int) error {
-		_, err := hosts[i%2].Put(ctx, c, "q", queue.Put{Attempts: queue.AttemptsMax})
+		_, _, err := hosts[i%2].Put(ctx, c, "q", job, queue.RequestID{})
 		return err
 	})
 	var claims [jobs + 1]*queue.Claim // by ID; nil if the job is free

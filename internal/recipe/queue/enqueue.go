@@ -19,23 +19,6 @@ import (
 // KeyTTLDefault is how long an idempotency key is remembered by default.
 const KeyTTLDefault = 10 * time.Minute
 
-// Put is a job to add. The zero value is valid.
-type Put struct {
-	Body      []byte
-	Delay     time.Duration
-	Attempts  int           // default AttemptsDefault
-	LengthMax int64         // default LengthMax
-	Key       string        // idempotency key: a second put with it adds nothing
-	KeyTTL    time.Duration // default KeyTTLDefault
-}
-
-func (p Put) encode() *queuepb.Job {
-	return &queuepb.Job{
-		Body: p.Body, Delay: int64(p.Delay), Attempts: int64(cmp.Or(p.Attempts, AttemptsDefault)), LengthMax: cmp.Or(p.LengthMax, LengthMax),
-		Key: []byte(p.Key), KeyTtl: int64(cmp.Or(p.KeyTTL, KeyTTLDefault)),
-	}
-}
-
 // Added is the result of a put.
 type Added struct {
 	ID        int64 `json:"id"`
@@ -57,28 +40,22 @@ func (id RequestID) attach(ctx context.Context) context.Context {
 }
 
 // Enqueue has a member add a job. See LacksService for the error of a store that cannot.
-func Enqueue(ctx context.Context, s coord.Store, name string, p Put, id RequestID, o ...grpc.CallOption) (Added, error) {
-	r, err := queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), &queuepb.PutRequest{Queue: name, Job: p.encode()}, o...)
+func Enqueue(ctx context.Context, s coord.Store, name string, job *queuepb.Job, id RequestID, o ...grpc.CallOption) (Added, error) {
+	r, err := queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), &queuepb.PutRequest{Queue: name, Job: job}, o...)
 	if f := r.GetRejection(); f != nil {
 		err = &coord.Error{Status: int(f.HttpStatus), Message: f.Message, Exceeded: f.Exceeded}
 	}
 	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
 }
 
-// Put appends a job to a queue.
-func (m *Module) Put(ctx context.Context, c Caller, name string, p Put) (Added, error) {
-	added, _, err := m.queue(name).enqueue(ctx, c, p, RequestID{})
-	return added, err
-}
-
-// enqueue appends a job. It also returns the value of requestid.ResultHeader, if there is one.
-func (q *queue) enqueue(ctx context.Context, c Caller, p Put, id RequestID) (_ Added, result string, _ error) {
+// Put appends a job to a queue. It also returns the value of requestid.ResultHeader, if there is one.
+func (m *Module) Put(ctx context.Context, c Caller, name string, job *queuepb.Job, id RequestID) (_ Added, result string, _ error) {
 	var header metadata.MD
-	added, err := Enqueue(ctx, c.Store, q.name, p, id, grpc.Header(&header))
+	added, err := Enqueue(ctx, c.Store, name, job, id, grpc.Header(&header))
 	if LacksService(err) {
-		return q.putOnce(ctx, c, p, id)
+		return m.queue(name).putOnce(ctx, c, job, id)
 	}
-	if p.Key == "" && id.Text == "" {
+	if len(job.Key) == 0 && id.Text == "" {
 		added.Duplicate = false // a proxy has repeated its own call
 	}
 	return added, cmp.Or(header[requestid.ResultHeader]...), err

@@ -72,7 +72,7 @@ func TestPut_CountsDeadJobsTowardsTheLength(t *testing.T) {
 		c.put(Put{Attempts: 1})
 		c.release(c.take(Take{}, 1), Release{})
 		c.put(Put{LengthMax: 2})
-		if _, err := c.module.Put(t.Context(), c.caller, name, Put{LengthMax: 2}); statusOf(err) != http.StatusTooManyRequests {
+		if _, err := c.tryPut(name, Put{LengthMax: 2}); statusOf(err) != http.StatusTooManyRequests {
 			t.Error(err)
 		}
 		c.wantCounts(Info{Waiting: 1, Dead: 1, Total: 2})
@@ -93,7 +93,7 @@ func TestPut_StopsBeforeTheStoreIsFull(t *testing.T) {
 		}
 		filled(79).put(Put{})
 		full := filled(80)
-		if _, err := c.module.Put(t.Context(), full.caller, name, Put{}); statusOf(err) != http.StatusInsufficientStorage {
+		if _, err := full.tryPut(name, Put{}); statusOf(err) != http.StatusInsufficientStorage {
 			t.Error(err)
 		}
 		c.check(full.acknowledge(full.take(Take{}, 1)))
@@ -168,9 +168,9 @@ func TestPut_SucceedsAtASlowHostBetweenTheJobsOfAFastOne(t *testing.T) {
 
 func TestPut_RecognizesADuplicateAndARepetitionWithoutSpace(t *testing.T) {
 	withMember(t, func(t *testing.T, c client) {
-		q, id := c.module.queue(name), RequestID{Text: "request"}
+		id := RequestID{Text: "request"}
 		c.put(Put{Key: "k"})
-		_, _, err := q.enqueue(t.Context(), c.caller, Put{}, id)
+		_, _, err := c.module.Put(t.Context(), c.caller, name, Put{}.encode(), id)
 		c.check(err)
 		time.Sleep(time.Second) // the usage is cached
 		full := c.as("", func(call memstore.Call) error {
@@ -183,10 +183,10 @@ func TestPut_RecognizesADuplicateAndARepetitionWithoutSpace(t *testing.T) {
 		if got := full.put(Put{Key: "k"}); got != (Added{ID: 1, Duplicate: true}) {
 			t.Errorf("a duplicate: %+v", got)
 		}
-		if got, _, err := q.enqueue(t.Context(), full.caller, Put{}, id); got != (Added{ID: 2, Duplicate: true}) {
+		if got, _, err := c.module.Put(t.Context(), full.caller, name, Put{}.encode(), id); got != (Added{ID: 2, Duplicate: true}) {
 			t.Errorf("a repetition: %+v, %v", got, err)
 		}
-		if _, err := c.module.Put(t.Context(), full.caller, name, Put{Key: "new"}); statusOf(err) != http.StatusInsufficientStorage {
+		if _, err := full.tryPut(name, Put{Key: "new"}); statusOf(err) != http.StatusInsufficientStorage {
 			t.Errorf("a new job: %v", err)
 		}
 	})
@@ -194,13 +194,13 @@ func TestPut_RecognizesADuplicateAndARepetitionWithoutSpace(t *testing.T) {
 
 func TestPut_RejectedRequestMaySucceedLaterWithItsID(t *testing.T) {
 	withMember(t, func(t *testing.T, c client) {
-		q, id, job := c.module.queue(name), RequestID{Text: "request"}, Put{LengthMax: 1}
+		id, job := RequestID{Text: "request"}, Put{LengthMax: 1}
 		c.put(job)
-		if _, _, err := q.enqueue(t.Context(), c.caller, job, id); statusOf(err) != http.StatusTooManyRequests {
+		if _, _, err := c.module.Put(t.Context(), c.caller, name, job.encode(), id); statusOf(err) != http.StatusTooManyRequests {
 			t.Fatal(err)
 		}
 		c.check(c.acknowledge(c.take(Take{}, 1)))
-		if got, _, err := q.enqueue(t.Context(), c.caller, job, id); got != (Added{ID: 2}) {
+		if got, _, err := c.module.Put(t.Context(), c.caller, name, job.encode(), id); got != (Added{ID: 2}) {
 			t.Errorf("%+v, %v", got, err)
 		}
 	})
@@ -246,4 +246,11 @@ func TestService_RejectsAnUnknownOption(t *testing.T) {
 		}
 		c.wantCounts(Info{})
 	})
+}
+
+func TestDigestOf_IsTheSameInAllVersions(t *testing.T) {
+	job := Put{Body: []byte("body"), Delay: 2 * time.Second, Key: "k\xff"}.encode()
+	if got, want := string(digestOf("request", job)), "b5554a6fa977fedb9bb82fd5a221f780"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }

@@ -65,7 +65,7 @@ func TestDeadJobs_AreListedRetriedAndDiscardedAcrossPages(t *testing.T) {
 
 func TestDelete_RemovesOneQueueAndVoidsItsReceipts(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
-		_, err := c.module.Put(t.Context(), c.caller, name+"2", Put{})
+		_, err := c.tryPut(name+"2", Put{})
 		c.check(err)
 		others := c.store.Keys("")
 		c.put(Put{})
@@ -89,7 +89,7 @@ func TestList_SkipsOtherKeysAndSaysIfItIsComplete(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		names := []string{"a.b", "a", "b"} // in the order of their keys
 		for _, name := range names {
-			_, err := c.module.Put(t.Context(), c.caller, name, Put{})
+			_, err := c.tryPut(name, Put{})
 			c.check(err)
 		}
 		c.store.Write(kv.Put(Prefix+"README", nil, 0), kv.Put(Prefix+"-invalid/last", nil, 0))

@@ -51,7 +51,7 @@ func TestLeases_WorkersRenewTheLastOneAtTheirLimit(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		limited.take(Take{}, 2)
 		c.takeAfter(TTLDefault, 2)
-		if _, err := c.module.Put(t.Context(), limited.caller, name, Put{Delay: time.Hour}); !coord.Is(err, fault.LeaseQuota) {
+		if _, err := limited.tryPut(name, Put{Delay: time.Hour}); !coord.Is(err, fault.LeaseQuota) {
 			t.Errorf("a producer must not postpone other jobs: %v", err)
 		}
 	})

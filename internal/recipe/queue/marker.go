@@ -5,17 +5,20 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -28,9 +31,9 @@ const requestKeyTTL = 3 * requestid.Retention
 var errTooLate = status.Error(codes.Code(fault.AttemptTooOld.Code), fault.AttemptTooOld.Text)
 
 // digestOf returns the value of the marker of a job. It must be the same in all versions.
-func digestOf(id string, p Put) []byte {
+func digestOf(id string, job *queuepb.Job) []byte {
 	digest := sha256.New()
-	fmt.Fprintf(digest, "%q %d %d %d %q %d %s", id, p.Delay, p.Attempts, p.LengthMax, p.Key, p.KeyTTL, p.Body)
+	fmt.Fprintf(digest, "%q %d %d %d %q %d %s", id, job.Delay, job.Attempts, job.LengthMax, job.Key, job.KeyTtl, job.Body)
 	return fmt.Appendf(nil, "%.16x", digest.Sum(nil))
 }
 
@@ -43,35 +46,36 @@ func digestOf(id string, p Put) []byte {
 // The key of a job expires, and that of a command or of package client does so after about a minute, so that a busy queue
 // does not hold the keys of half an hour. An attempt that has waited at a frozen member may arrive later. Its put is then
 // a repetition, and the history since that put shows whether the job was added.
-func (q *queue) putOnce(ctx context.Context, c Caller, p Put, id RequestID) (_ Added, result string, _ error) {
+func (q *queue) putOnce(ctx context.Context, c Caller, job *queuepb.Job, id RequestID) (_ Added, result string, _ error) {
 	if id.Text == "" {
-		added, err := q.raceToAdd(ctx, c, p)
+		added, err := q.raceToAdd(ctx, c, job)
 		return added, "", err
 	}
 	// If this host freezes between the steps, the last one must not run once the key has expired.
 	limit := requestid.Retention
-	if p.Key != "" {
-		limit = min(limit, max(p.KeyTTL, callTimeout))
+	if len(job.Key) > 0 {
+		limit = min(limit, max(time.Duration(job.KeyTtl), callTimeout))
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
 	var header metadata.MD
-	marker := &pb.PutRequest{Key: []byte(q.Folder(queueplan.IDs)), Value: digestOf(id.Text, p)}
+	marker := &pb.PutRequest{Key: []byte(q.Folder(queueplan.IDs)), Value: digestOf(id.Text, job)}
 	written, err := c.Store.KV.Put(id.attach(ctx), marker, grpc.Header(&header))
 	revision, result := written.GetHeader().GetRevision(), cmp.Or(header[requestid.ResultHeader]...)
 	switch {
-	case p.Key != "" && coord.Is(err, fault.NoSpace): // a duplicate needs no space, and add explains its own rejection
+	case len(job.Key) > 0 && coord.Is(err, fault.NoSpace): // a duplicate needs no space, and add explains its own rejection
 	case err != nil:
 		return Added{}, result, err
-	case p.Key == "":
-		p.Key, p.KeyTTL = fmt.Sprintf("%d-%s", revision, marker.Value), requestKeyTTL
+	case len(job.Key) == 0:
+		job = proto.CloneOf(job) // the caller owns the original
+		job.Key, job.KeyTtl = fmt.Appendf(nil, "%d-%s", revision, marker.Value), int64(requestKeyTTL)
 	case result == requestid.Repeated:
-		if earlier, err := jobSince(ctx, c.Store, q.Folder(queueplan.IDs)+p.Key, revision); earlier != 0 || err != nil {
+		if earlier, err := jobSince(ctx, c.Store, q.Folder(queueplan.IDs)+string(job.Key), revision); earlier != 0 || err != nil {
 			return Added{ID: earlier, Duplicate: true}, result, err
 		}
 	}
-	added, err := q.raceToAdd(ctx, c, p)
+	added, err := q.raceToAdd(ctx, c, job)
 	return added, result, err
 }
 

@@ -30,8 +30,8 @@ type (
 )
 
 // raceToAdd appends a job. It races with other hosts until it succeeds.
-func (q *queue) raceToAdd(ctx context.Context, c Caller, p Put) (Added, error) {
-	r, err := q.add(ctx, c, p.encode(), false, q.race.enqueues.do)
+func (q *queue) raceToAdd(ctx context.Context, c Caller, job *queuepb.Job) (Added, error) {
+	r, err := q.add(ctx, c, job, false, q.race.enqueues.do)
 	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -217,20 +218,20 @@ func serveDelete(r *coord.Request, name string) (any, error) {
 }
 
 // ParsePut returns a job without its bytes, from the parameters of its route.
-func ParsePut(parameters url.Values) (Put, error) {
+func ParsePut(parameters url.Values) (*queuepb.Job, error) {
 	r := coord.Request{Params: parameters}
 	delay, errDelay := r.Duration("delay", 0, 0, DelayMax)
 	attempts, errAttempts := r.Int("attempts", AttemptsDefault, 1, AttemptsMax)
 	length, errLength := r.Int("max_length", LengthMax, 1, LengthMax)
 	keyTTL, errKeyTTL := r.Duration("id_ttl", KeyTTLDefault, time.Second, DelayMax)
 	if err := cmp.Or(errDelay, errAttempts, errLength, errKeyTTL); err != nil {
-		return Put{}, err
+		return nil, err
 	}
-	p := Put{Delay: delay, Attempts: int(attempts), LengthMax: length, Key: parameters.Get("id"), KeyTTL: keyTTL}
-	if parameters.Has("id") && (p.Key == "" || len(p.Key) > textBytesMax) {
-		return Put{}, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
+	key := parameters.Get("id")
+	if parameters.Has("id") && (key == "" || len(key) > textBytesMax) {
+		return nil, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
 	}
-	return p, nil
+	return &queuepb.Job{Delay: int64(delay), Attempts: attempts, LengthMax: length, Key: []byte(key), KeyTtl: int64(keyTTL)}, nil
 }
 
 func requestIDOf(r *coord.Request) RequestID {
@@ -238,14 +239,14 @@ func requestIDOf(r *coord.Request) RequestID {
 }
 
 func (m *Module) servePut(r *coord.Request, name string) (any, error) {
-	p, err := ParsePut(r.Params)
+	job, err := ParsePut(r.Params)
 	if err != nil {
 		return nil, err
 	}
-	if p.Body, err = r.ReadBody(); err != nil {
+	if job.Body, err = r.ReadBody(); err != nil {
 		return nil, err
 	}
-	added, result, err := m.queue(name).enqueue(r.Context(), callerOf(r), p, requestIDOf(r))
+	added, result, err := m.Put(r.Context(), callerOf(r), name, job, requestIDOf(r))
 	if result != "" {
 		r.Writer.Header().Set(requestid.ResultHeader, result)
 	}

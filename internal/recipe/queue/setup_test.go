@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -147,9 +148,30 @@ func (c client) check(err error) {
 	}
 }
 
+// Put describes a job. Fields that are not set get the defaults of the route.
+type Put struct {
+	Body                []byte
+	Key                 string
+	Delay, KeyTTL       time.Duration
+	Attempts, LengthMax int64
+}
+
+func (p Put) encode() *queuepb.Job {
+	return &queuepb.Job{
+		Body: p.Body, Delay: int64(p.Delay), Attempts: cmp.Or(p.Attempts, AttemptsDefault), LengthMax: cmp.Or(p.LengthMax, LengthMax),
+		Key: []byte(p.Key), KeyTtl: int64(cmp.Or(p.KeyTTL, KeyTTLDefault)),
+	}
+}
+
+// tryPut returns the error instead of failing the test.
+func (c client) tryPut(name string, p Put) (Added, error) {
+	added, _, err := c.module.Put(c.t.Context(), c.caller, name, p.encode(), RequestID{})
+	return added, err
+}
+
 func (c client) put(p Put) Added {
 	c.t.Helper()
-	added, err := c.module.Put(c.t.Context(), c.caller, name, p)
+	added, err := c.tryPut(name, p)
 	c.check(err)
 	return added
 }

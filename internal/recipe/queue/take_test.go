@@ -127,7 +127,7 @@ func TestTake_ChecksThePermissionOfEachCaller(t *testing.T) {
 		if _, err := c.module.Take(t.Context(), denied.caller, name, Take{}); !coord.Denied(err) {
 			t.Errorf("take: %v", err)
 		}
-		if _, err := c.module.Put(t.Context(), denied.caller, name, Put{}); !coord.Denied(err) {
+		if _, err := denied.tryPut(name, Put{}); !coord.Denied(err) {
 			t.Errorf("put: %v", err)
 		}
 		c.put(Put{})
@@ -163,7 +163,7 @@ func TestTake_EndsWhenTheHostStops(t *testing.T) {
 		if _, err := m.Take(t.Context(), c.caller, name, Take{Wait: time.Hour}); err != coord.ErrStopping {
 			t.Errorf("the waiting worker: %v", err)
 		}
-		if _, err := m.Put(t.Context(), c.caller, name, Put{}); c.member == nil && err != coord.ErrStopping {
+		if _, _, err := m.Put(t.Context(), c.caller, name, Put{}.encode(), RequestID{}); c.member == nil && err != coord.ErrStopping {
 			t.Errorf("a later producer: %v", err)
 		}
 	})
