@@ -37,9 +37,10 @@ func usageOf(ctx context.Context, s coord.Store) usage {
 
 func (u usage) reaches(percent int64) bool { return u.quota > 0 && u.used >= u.quota/100*percent }
 
-func (u usage) String() string {
-	return fmt.Sprintf("the store uses %s of its quota of %s",
-		humanize.IBytes(uint64(u.used)), humanize.IBytes(uint64(u.quota)))
+// explain returns the text of both the warning and the rejection.
+func (u usage) explain() string {
+	return fmt.Sprintf("the store uses %s of its quota of %s, and queues accept no jobs above %d %%: %s",
+		humanize.IBytes(uint64(u.used)), humanize.IBytes(uint64(u.quota)), rejectPercent, compactAdvice)
 }
 
 // space caches the usage for puts.
@@ -59,14 +60,13 @@ func (p *space) check(ctx context.Context, s coord.Store) error {
 	if !p.usage.reaches(rejectPercent) {
 		return nil
 	}
-	return coord.Errorf(http.StatusInsufficientStorage, "%v, and queues accept no jobs above %d %%: %s",
-		p.usage, rejectPercent, compactAdvice)
+	return coord.Errorf(http.StatusInsufficientStorage, "%s", p.usage.explain())
 }
 
 // warning returns a text if queues that have had a number of jobs are going to fill the store.
 func warning(ctx context.Context, s coord.Store, k queueplan.Keys, jobs int64) string {
 	if u := usageOf(ctx, s); u.reaches(warnPercent) {
-		return fmt.Sprintf("%v, and queues accept no jobs above %d %%: %s", u, rejectPercent, compactAdvice)
+		return u.explain()
 	}
 	if jobs < uncompactedJobsMax {
 		return ""
