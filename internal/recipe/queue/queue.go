@@ -1,14 +1,17 @@
 // Package queue implements queues of jobs that are delivered at least once; docs/guides/queues.md describes them for users, and
 // package queueplan their keys. Any number of members and proxies, the hosts, may serve a queue. What they remember is only a hint.
 //
-// A job passes through these files:
+// A job passes through these functions:
 //
-//  1. enqueue.go: its host sends it to a member's service (service.go), which proposes a command. The state machine adds the job.
-//  2. wait.go: a worker waits at its host until the counts show a free job.
-//  3. take.go: the host requests a claim in the same way as in step 1.
-//  4. claim.go: plain transactions renew the claim, and acknowledge or release the job.
+//  1. Module.Put (enqueue.go) sends it to a member's Service.Enqueue. There, add builds a command, and the state machine applies it
+//     with queueplan.Enqueue.
+//  2. Module.Take (take.go) keeps a worker in awaitTurn (wait.go) until the counts show a free job.
+//  3. claim (take.go) calls a member's Service.Claim. There, assign builds a command, and the state machine applies it with
+//     queueplan.Claim.
+//  4. renew, Acknowledge and release (claim.go) are plain transactions.
 //
-// At etcd and below state format 11, there are no such commands. The host then runs the planner itself (race.go).
+// At etcd and below state format 11, there are no such commands. The host then calls add and assign itself, and runs the planner
+// (race.go).
 package queue
 
 import (
