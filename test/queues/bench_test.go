@@ -102,7 +102,8 @@ func BenchmarkLongQueue(b *testing.B) {
 	m, c := host(b), queue.Caller{Store: coord.NewStore(s.Conn())}
 	fill := func(name string, jobs int, delay time.Duration) {
 		job := &queuepb.Job{
-			Body: []byte(benchJob), Delay: int64(delay), Attempts: queue.AttemptsDefault, LengthMax: queue.LengthMax, KeyTtl: int64(queue.KeyTTLDefault),
+			Body: []byte(benchJob), Delay: int64(delay),
+			Attempts: queue.AttemptsDefault, LengthMax: queue.LengthMax, KeyTtl: int64(queue.KeyTTLDefault),
 		}
 		parallel(b, 200, jobs, func(int) error {
 			_, _, err := m.Put(context.Background(), c, name, job, queue.RequestID{})
