@@ -71,7 +71,7 @@ func decide(f facts) action {
 }
 
 // A proxy repeats a read that fails quickly, as when its member is removed, because its own client may not. etcd's Go client
-// never repeats a streamed list.
+// never repeats a streamed list or a transaction, so every pool repeats a read-only transaction after an error of a balancer.
 const (
 	retriesMax   = 3
 	retryTimeout = 2 * time.Second
@@ -80,6 +80,7 @@ const (
 // A series is the attempts of one unary call, or of one stream before its first response.
 type series struct {
 	began   time.Time
+	isTxn   bool
 	retries int
 	backoff pause.Backoff
 }
@@ -89,7 +90,8 @@ func newSeries() series { return series{began: time.Now()} }
 // decide completes the facts of an attempt from its error, and returns what follows it. It turns retry into move by pausing.
 func (s *series) decide(ctx context.Context, p *Pool, err error, f facts) action {
 	f.ending, f.canceled = endingOf(err), ctx.Err() != nil
-	f.insists = p.options.Proxy && status.Code(err) == codes.Unavailable && s.retries < retriesMax && time.Since(s.began) < retryTimeout
+	isLastResort := p.options.Proxy || (s.isTxn && f.ending == broken)
+	f.insists = isLastResort && status.Code(err) == codes.Unavailable && s.retries < retriesMax && time.Since(s.began) < retryTimeout
 	if then := decide(f); then != retry {
 		return then
 	}

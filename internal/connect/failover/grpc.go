@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -124,7 +125,9 @@ func (p *Pool) invoke(
 // deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
 func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 	next.conn = next.request.conn
-	for series, attempts := newSeries(), 0; ; attempts++ {
+	series := newSeries()
+	series.isTxn = next.request.method == pb.KV_Txn_FullMethodName
+	for attempts := 0; ; attempts++ {
 		p.awaitMember(ctx)
 		mayMove, hasNext := p.prospects(ctx, &next)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.

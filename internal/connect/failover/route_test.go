@@ -90,6 +90,28 @@ func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFailedMember(t *testing.T)
 	}
 }
 
+// etcd's library repeats a get after such an error, but no transaction.
+func TestOneEndpoint_RepeatsAReadOnlyTransactionAfterAnErrorOfABalancer(t *testing.T) {
+	simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
+		badGateway := &fault.Fault{Code: fault.HandedBack.Code, Text: "unexpected HTTP status code received from server: 502 (Bad Gateway)"}
+		read, write := clientv3.OpTxn(nil, []clientv3.Op{get}, nil), clientv3.OpTxn(nil, []clientv3.Op{put}, nil)
+		c.members[0].refusal.Store(badGateway)
+		if n := c.failures(read); n > 0 {
+			t.Errorf("%d transactions failed", n)
+		}
+		for _, m := range c.members {
+			m.refusal.Store(badGateway)
+		}
+		for want, op := range map[int64]clientv3.Op{1 + retriesMax: read, 1: write} {
+			before, _ := c.received()
+			_, err := c.Do(t.Context(), op)
+			if calls, _ := c.received(); err == nil || calls-before != want {
+				t.Errorf("without a working member: %d attempts, want %d: %v", calls-before, want, err)
+			}
+		}
+	})
+}
+
 // heartbeat makes the calls with which an instance of a service returns to traffic.
 func (c *cluster) heartbeat() error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 2500*time.Millisecond)
