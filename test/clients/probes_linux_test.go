@@ -19,7 +19,7 @@ import (
 // With the argument "api", a probe checks the methods and errors of its client. With "serve", it prints what it does:
 //
 //   - It follows its folder. apply fails while the file "reject" exists, and exits for the value "exit". health fails without a text
-//     while the file "sick" exists.
+//     while the file "sick" exists. If the file "stop-apply" or "stop-health" exists, that callback closes the client, and then fails.
 //   - It works on its queue. The job "exit" exits, and "throw" throws something that is not an ordinary exception. "busy" blocks
 //     all threads of the language's pool until the FIFO "busy" has a writer.
 func testProbes(t *testing.T, languages []language) {
@@ -45,6 +45,7 @@ func testProbes(t *testing.T, languages []language) {
 				p.serving = p.launch("serve")
 				p.checkHealthAfterEachChange()
 				p.checkHealthBeforeRecovery()
+				p.stopDuringCallbacks()
 				p.occupyThreadPool()
 				p.exitInCallbacks()
 			})
@@ -77,24 +78,25 @@ func (p *probe) awaitReport(text string) {
 	p.root.Await("GET machines?prefix="+p.folder, text)
 }
 
+func (p *probe) awaitCache(value string) {
+	p.t.Helper()
+	wait.For(p.t, "the cache to contain "+value, func() bool {
+		text, _ := os.ReadFile(filepath.Join(p.dir, "cache")) // it may not exist yet
+		return strings.Contains(string(text), value)
+	})
+}
+
 const current = `"status":"current"`
 
 func (p *probe) checkHealthAfterEachChange() {
 	p.awaitReport(current)
-	cache := filepath.Join(p.dir, "cache")
-	awaitCache := func(value string) {
-		wait.For(p.t, "the cache to contain "+value, func() bool {
-			text, _ := os.ReadFile(cache) // it may not exist yet
-			return strings.Contains(string(text), value)
-		})
-	}
-	awaitCache("first")
+	p.awaitCache("first")
 	p.create("sick")
 	p.release("unstaged", "--wait").Ends(1, p.errorType)
-	awaitCache("first")
+	p.awaitCache("first")
 	p.remove("sick")
 	p.awaitReport(current)
-	awaitCache("unstaged")
+	p.awaitCache("unstaged")
 
 	// The cache has the current version, so the new process receives no change.
 	p.serving.Kill()
@@ -120,6 +122,21 @@ func (p *probe) checkHealthBeforeRecovery() {
 	})
 	p.remove("sick")
 	p.awaitReport(current)
+}
+
+// stopDuringCallbacks restarts the program in order during good rollouts. The stop makes a callback fail.
+func (p *probe) stopDuringCallbacks() {
+	for _, file := range []string{"stop-apply", "stop-health"} {
+		p.create(file)
+		rollout := p.release(file, "--stages 100% --observe 1s")
+		p.serving.Prints("closing for " + file)
+		p.root.Await("GET machines?prefix="+p.folder, `"machines":[]`)
+		p.serving.Kill()
+		p.remove(file)
+		p.serving = p.launch("serve")
+		rollout.Ends(0, "")
+		p.awaitCache(file)
+	}
 }
 
 // occupyThreadPool keeps the pool busy for longer than the TTL. Polls, heartbeats and renewals must continue.

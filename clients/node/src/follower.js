@@ -20,6 +20,8 @@ import { BRIEF_RETRY, WAIT } from './timing.js';
  * - If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
  * - An unhealthy candidate is replaced by the base at once, even without a connection.
  * - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
+ * - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
+ *   rejects nor confirms the content.
  */
 export class Follower {
   #transport;
@@ -36,6 +38,8 @@ export class Follower {
   #inUse = false; // of that content
   #healthy = false;
   /** @type {Query} */ #failure = {}; // the parameters that report it
+  /** @type {Query} */ #reported = {}; // by the previous poll
+  #interrupted = false; // a callback has failed while the client was closing
 
   /**
    * @param {Transport} transport
@@ -88,7 +92,8 @@ export class Follower {
 
   /** @returns {Promise<Content>} */
   async #poll() {
-    const query = { ...this.#report(), wait: this.#needsCheck() ? 1 : WAIT };
+    this.#reported = this.#report();
+    const query = { ...this.#reported, wait: this.#needsCheck() ? 1 : WAIT };
     try {
       return JSON.parse((await this.#transport.send('POST', 'folder', query, { retryFor: BRIEF_RETRY })).text);
     } catch (error) {
@@ -154,7 +159,8 @@ export class Follower {
    * @param {string} failure
    */
   #fail(verdict, failure) {
-    if (failure !== this.#failure.error) this.#tasks.warn(`rejected the configuration: ${failure}`);
+    this.#interrupted = this.#tasks.closing.aborted;
+    if (failure !== this.#failure.error && !this.#interrupted) this.#tasks.warn(`rejected the configuration: ${failure}`);
     this.#failure = { [verdict]: true, error: failure };
   }
 
@@ -166,8 +172,9 @@ export class Follower {
   }
 
   async #withdraw() {
+    const report = this.#interrupted ? this.#reported : this.#report();
     try {
-      await this.#transport.sendFinal('POST', 'folder', { ...this.#report(), stopping: true });
+      await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true });
     } finally {
       await this.#cache.flush();
     }

@@ -142,6 +142,7 @@ final class Probe {
     private static void serve() throws Exception {
         Runtime.getRuntime().addShutdownHook(new Thread(client::close));
         client.follow("/probe/java/config/", "probe", Path.of("cache"), Probe::apply, () -> {
+            stopIf("stop-health");
             if (Files.exists(Path.of("sick"))) throw new IllegalArgumentException();
         });
         client.register("java", "probe", "127.0.0.1:1");
@@ -149,8 +150,16 @@ final class Probe {
         Thread.sleep(Long.MAX_VALUE);
     }
 
+    private static void stopIf(String file) {
+        if (!Files.exists(Path.of(file))) return;
+        System.out.println("closing for " + file);
+        client.close();
+        throw new IllegalStateException("the program is stopping");
+    }
+
     private static void apply(Map<String, String> keys) {
         System.out.println("applying " + keys.get("value"));
+        stopIf("stop-apply");
         if (keys.get("value").equals("exit")) System.exit(1);
         if (Files.exists(Path.of("reject"))) throw new IllegalStateException("apply has failed");
     }

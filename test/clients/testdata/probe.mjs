@@ -87,14 +87,24 @@ async function occupyThreadPool(check) {
   }
 }
 
+/** @param {string} file */
+function stopIf(file) {
+  if (!existsSync(file)) return;
+  console.log(`closing for ${file}`);
+  client.close();
+  throw new Error('the program is stopping');
+}
+
 async function serve() {
   /** @param {Record<string, string>} keys */
   const apply = ({ value }) => {
     console.log(`applying ${value}`);
+    stopIf('stop-apply');
     if (value === 'exit') process.exit(1);
     if (existsSync('reject')) throw new Error('apply has failed');
   };
   await client.follow('/probe/node/config/', 'probe', 'cache', apply, () => {
+    stopIf('stop-health');
     if (existsSync('sick')) throw new RangeError();
   });
   client.register('node', 'probe', '127.0.0.1:1');

@@ -99,14 +99,22 @@ def check_callbacks(client: kvorum.Client) -> None:
 
 
 def serve(client: kvorum.Client) -> None:
+    def stop_if(file: str) -> None:
+        if os.path.exists(file):
+            print("closing for " + file, flush=True)
+            client.close()
+            raise RuntimeError("the program is stopping")
+
     def apply(keys: dict[str, str]) -> None:
         print("applying " + keys["value"], flush=True)
+        stop_if("stop-apply")
         if keys["value"] == "exit":
             sys.exit(1)
         if os.path.exists("reject"):
             raise RuntimeError("apply has failed")
 
     def health() -> None:
+        stop_if("stop-health")
         if os.path.exists("sick"):
             raise ValueError
 

@@ -19,6 +19,8 @@ class Follower:
     - If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
     - An unhealthy candidate is replaced by the base at once, even without a connection.
     - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
+    - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
+      rejects nor confirms the content.
     """
 
     def __init__(
@@ -46,6 +48,8 @@ class Follower:
         self._in_use = False  # of that content
         self._healthy = False
         self._failure: dict[str, object] = {}  # the parameters that report it
+        self._reported: dict[str, object] = {}  # by the previous poll
+        self._interrupted = False  # a callback has failed while the client was closing
 
     def start(self) -> None:
         """Return once a version is in use."""
@@ -74,7 +78,8 @@ class Follower:
         return {**self._identity, **self._failure, "version": self._seen.version if self._seen else ""}
 
     def _poll(self) -> Content:
-        query = {**self._report(), "wait": 1 if self._needs_check() else WAIT}
+        self._reported = self._report()
+        query = {**self._reported, "wait": 1 if self._needs_check() else WAIT}
         try:
             return Content.parse(self._transport.send("POST", "folder", query, retry_for=BRIEF_RETRY).body)
         except RejectedError as error:
@@ -117,7 +122,8 @@ class Follower:
                 log.warning("cannot cache the configuration: %s", error)
 
     def _fail(self, verdict: str, failure: str) -> None:
-        if failure != self._failure.get("error"):
+        self._interrupted = self._tasks.closing.is_set()
+        if failure != self._failure.get("error") and not self._interrupted:
             log.warning("rejected the configuration: %s", failure)
         self._failure = {verdict: True, "error": failure}
 
@@ -129,4 +135,5 @@ class Follower:
 
     def _withdraw(self) -> None:
         if not self._tasks.crashed:
-            self._transport.send_final("POST", "folder", {**self._report(), "stopping": True})
+            report = self._reported if self._interrupted else self._report()
+            self._transport.send_final("POST", "folder", {**report, "stopping": True})

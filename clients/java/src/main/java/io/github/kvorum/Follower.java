@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
 
@@ -17,6 +18,8 @@ import java.util.UUID;
  *   <li>If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
  *   <li>An unhealthy candidate is replaced by the base at once, even without a connection.
  *   <li>Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
+ *   <li>While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither rejects
+ *       nor confirms the content.
  * </ul>
  */
 final class Follower {
@@ -37,6 +40,8 @@ final class Follower {
     private boolean isInUse; // of that content
     private boolean isHealthy;
     private Map<String, String> failure = Map.of(); // the parameters that report it
+    private Map<String, String> reported = Map.of(); // by the previous poll
+    private boolean isInterrupted; // a callback has failed while the client was closing
 
     Follower(Transport transport, Tasks tasks, String prefix, String machine, Path cache, Kvorum.Apply apply, Kvorum.Action health) {
         this.transport = transport;
@@ -49,7 +54,7 @@ final class Follower {
 
     /** Returns once a version is in use. */
     void start() throws InterruptedException {
-        Kvorum.Action withdraw = () -> transport.send(report().with("stopping", true).asFinal());
+        Kvorum.Action withdraw = () -> transport.send(request(isInterrupted ? reported : report()).with("stopping", true).asFinal());
         tasks.repeat("the folder " + identity.get("prefix"), Duration.ZERO, this::step, withdraw);
         while (!configured.await(Duration.ofMillis(100))) tasks.checkOpen();
     }
@@ -74,12 +79,19 @@ final class Follower {
         configured.set();
     }
 
-    private Request report() {
-        return new Request("POST", "folder").with(identity).with(failure).with("version", seen == null ? "" : seen.version());
+    private Map<String, String> report() {
+        var report = new HashMap<>(failure);
+        report.put("version", seen == null ? "" : seen.version());
+        return report;
+    }
+
+    private Request request(Map<String, String> report) {
+        return new Request("POST", "folder").with(identity).with(report);
     }
 
     private Content poll() throws Kvorum.Failure, InterruptedException {
-        var request = report().with("wait", needsCheck() ? HEALTH_INTERVAL : Timing.WAIT).retryFor(Timing.BRIEF_RETRY);
+        reported = report();
+        var request = request(reported).with("wait", needsCheck() ? HEALTH_INTERVAL : Timing.WAIT).retryFor(Timing.BRIEF_RETRY);
         try {
             return Content.parse(transport.send(request).body());
         } catch (RejectedException e) {
@@ -131,7 +143,8 @@ final class Follower {
     private boolean succeeds(Kvorum.Action callback, String verdict) {
         var error = Tasks.failureOf(callback);
         error.ifPresent(text -> {
-            if (!text.equals(failure.get("error"))) Tasks.warn("rejected the configuration: " + text);
+            isInterrupted = tasks.closing.isSet();
+            if (!text.equals(failure.get("error")) && !isInterrupted) Tasks.warn("rejected the configuration: " + text);
             failure = Map.of(verdict, "true", "error", text);
         });
         return error.isEmpty();
