@@ -99,6 +99,21 @@ func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
 	}
 }
 
+// An outage uses up the budgets of the clients, and only the next timely heartbeat refills them.
+func TestLargeFleet_KeepsItsLeasesWhenAMemberFreezesAfterAnOutage(t *testing.T) {
+	testenv.Full(t)
+	withLargeFleet(t, func(t *testing.T, c *cluster.Cluster) {
+		setPool(t, c, "first")
+		all := spreadMachines(t, c, 20, "", c.URLs()...)
+		strikeAll(c, 12*time.Second, (*cluster.Member).CutOff)
+		time.Sleep(3 * time.Second)
+		thaw := c.Others(c.Leader())[0].Freeze() // an election would extend the leases
+		time.Sleep(15 * time.Second)
+		thaw()
+		expectRecovery(t, c, all, 10*time.Second)
+	})
+}
+
 // A busy member pauses for its garbage collections, which can cause an election. If thousands of clients reacted to that, they
 // would overload the cluster. A heartbeat can wait for only a third of the interval, however, since a client must notice a silent
 // member within half of its TTL. After a longer loss, some machines check their members, but none loses a lease.

@@ -105,10 +105,22 @@ func (p *Pool) nextProbeLocked(e *Endpoint) time.Time {
 	if !e.suspected && !e.failed {
 		next = p.dueProbeLocked(e, t)
 	}
-	if paid := p.budget.Paid(); next.Before(paid) && p.leastSlackLocked(e) > 0 {
-		return paid // no call of the application waits for it
+	if allowed := p.allowedProbeLocked(e); next.Before(allowed) && p.leastSlackLocked(e) > 0 {
+		return allowed // no call of the application waits for it
 	}
 	return next
+}
+
+// allowedProbeLocked returns the earliest time for a probe that only streams and background calls need. That is when the budget has
+// recovered, but the first probe of a silent endpoint must leave a third of the TTL. Until another endpoint passes a probe, the silence
+// counts as an overload, and awaitMember holds back the renewals.
+func (p *Pool) allowedProbeLocked(e *Endpoint) time.Time {
+	paid, latest := p.budget.Paid(), e.heard.Add(p.mu.ttl*2/3)
+	isProbed := e.probe != nil && (e.probe.isRunning() || !e.probe.began.Before(e.heard))
+	if p.mu.ttl > 0 && !isProbed && latest.Before(paid) {
+		return latest
+	}
+	return paid
 }
 
 // dueProbeLocked returns when the pending calls of an endpoint need a sign that it works.
