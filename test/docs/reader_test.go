@@ -148,9 +148,13 @@ func (r *reader) run(t *testing.T, text string) {
 	}
 }
 
+// commandTimeout ends a command that hangs. Creating a virtual environment for Python takes 8 s of processor time, and beside the
+// builds of other suites a command may get less than a tenth of a processor.
+const commandTimeout = 5 * time.Minute
+
 // try runs a command, and returns its standard output. If it asks, the answer is "secret".
 func (r *reader) try(ctx context.Context, env []string, text string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	var problems strings.Builder
 	cmd := r.command(ctx, env, text)
