@@ -142,9 +142,8 @@ func TestWatchers_ShareOneAtMember(t *testing.T) {
 	for name, g := range map[string]*metric.Gauge{
 		"watchers": f.watches.metrics.watchers, "upstream": f.watches.metrics.upstream, "merged": f.watches.metrics.merged,
 	} {
-		if g.Value() != 0 {
-			t.Errorf("%s: %d left", name, g.Value())
-		}
+		// A member may see the end of a stream before the proxy has counted it.
+		wait.For(t, "the gauge "+name+" to return to 0", func() bool { return g.Value() == 0 })
 	}
 }
 
