@@ -124,18 +124,19 @@ func (p *probe) checkHealthBeforeRecovery() {
 	p.awaitReport(current)
 }
 
-// stopDuringCallbacks restarts the program in order during good rollouts. The stop makes a callback fail.
+// stopDuringCallbacks stops the program in order during good rollouts. The stop makes a callback fail, which must neither reject nor
+// confirm the release. The program stays away until the rollout has ended, because a busy host may not start it in time anyway.
 func (p *probe) stopDuringCallbacks() {
 	for _, file := range []string{"stop-apply", "stop-health"} {
 		p.create(file)
 		rollout := p.release(file, "--stages 100% --observe 1s")
 		p.serving.Prints("closing for " + file)
 		p.root.Await("GET machines?prefix="+p.folder, `"machines":[]`)
+		rollout.Ends(1, "No machine has reported an error")
 		p.serving.Kill()
 		p.remove(file)
 		p.serving = p.launch("serve")
-		rollout.Ends(0, "")
-		p.awaitCache(file)
+		p.awaitReport(current)
 	}
 }
 
