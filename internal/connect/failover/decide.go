@@ -3,9 +3,11 @@ package failover
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -70,27 +72,33 @@ func decide(f facts) action {
 	return report
 }
 
-// A proxy repeats a read that fails quickly, as when its member is removed, because its own client may not. etcd's Go client
-// never repeats a streamed list or a transaction, so every pool repeats a read-only transaction after an error of a balancer.
+// A pool repeats a read that fails quickly, as when its member is removed, if its caller may not. That holds for all reads of a
+// proxy, and elsewhere for those in leftToPool.
 const (
 	retriesMax   = 3
 	retryTimeout = 2 * time.Second
 )
 
+// leftToPool has the endings of an attempt after which etcd's Go client repeats a get, but not these methods.
+var leftToPool = map[string][]ending{
+	pb.KV_Txn_FullMethodName:         {broken},
+	pb.KV_RangeStream_FullMethodName: {broken, rejected},
+}
+
 // A series is the attempts of one unary call, or of one stream before its first response.
 type series struct {
 	began   time.Time
-	isTxn   bool
+	method  string
 	retries int
 	backoff pause.Backoff
 }
 
-func newSeries() series { return series{began: time.Now()} }
+func newSeries(method string) series { return series{began: time.Now(), method: method} }
 
 // decide completes the facts of an attempt from its error, and returns what follows it. It turns retry into move by pausing.
 func (s *series) decide(ctx context.Context, p *Pool, err error, f facts) action {
 	f.ending, f.canceled = endingOf(err), ctx.Err() != nil
-	isLastResort := p.options.Proxy || (s.isTxn && f.ending == broken)
+	isLastResort := p.options.Proxy || slices.Contains(leftToPool[s.method], f.ending)
 	f.insists = isLastResort && status.Code(err) == codes.Unavailable && s.retries < retriesMax && time.Since(s.began) < retryTimeout
 	if then := decide(f); then != retry {
 		return then

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -125,8 +124,7 @@ func (p *Pool) invoke(
 // deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
 func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 	next.conn = next.request.conn
-	series := newSeries()
-	series.isTxn = next.request.method == pb.KV_Txn_FullMethodName
+	series := newSeries(next.request.method)
 	for attempts := 0; ; attempts++ {
 		p.awaitMember(ctx)
 		mayMove, hasNext := p.prospects(ctx, &next)
@@ -144,8 +142,8 @@ func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 			}
 			return c, report, err
 		}
-		if p.options.Proxy && e == nil && errors.Is(err, ErrUnavailable) && !c.repeatsWrite() {
-			holdRejected(ctx) // only excluded endpoints are connected
+		if e == nil && !c.repeatsWrite() {
+			p.holdUnrouted(ctx, err)
 		}
 		if errors.Is(err, errForeign) || (p.options.Proxy && e == nil && status.Code(err) == codes.Unavailable) {
 			err = ErrUnavailable // callers know that this one was not executed
@@ -159,6 +157,14 @@ func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
 		if next.awaits == anEvent {
 			ctx = metadata.AppendToOutgoingContext(ctx, requestid.RepetitionHeader, "1")
 		}
+	}
+}
+
+// holdUnrouted follows an attempt that has found no endpoint. It pauses if only excluded ones are connected, since the next
+// check of a proxy may admit them.
+func (p *Pool) holdUnrouted(ctx context.Context, err error) {
+	if p.options.Proxy && errors.Is(err, ErrUnavailable) {
+		holdRejected(ctx)
 	}
 }
 

@@ -90,10 +90,11 @@ func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFailedMember(t *testing.T)
 	}
 }
 
+var badGateway = &fault.Fault{Code: fault.HandedBack.Code, Text: "unexpected HTTP status code received from server: 502 (Bad Gateway)"}
+
 // etcd's library repeats a get after such an error, but no transaction.
 func TestOneEndpoint_RepeatsAReadOnlyTransactionAfterAnErrorOfABalancer(t *testing.T) {
 	simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
-		badGateway := &fault.Fault{Code: fault.HandedBack.Code, Text: "unexpected HTTP status code received from server: 502 (Bad Gateway)"}
 		read, write := clientv3.OpTxn(nil, []clientv3.Op{get}, nil), clientv3.OpTxn(nil, []clientv3.Op{put}, nil)
 		c.members[0].refusal.Store(badGateway)
 		if n := c.failures(read); n > 0 {
@@ -210,6 +211,43 @@ func (c *cluster) request(method string) grpc.ClientStream {
 		c.t.Fatal(err)
 	}
 	return s
+}
+
+// etcd's library never repeats a streamed list.
+func TestStreamedList_IsRepeatedAtAnOnlyEndpoint(t *testing.T) {
+	for _, refusal := range []*fault.Fault{fault.HandedBack, badGateway} {
+		simulate(t, 1, func(t *testing.T, c *cluster) {
+			c.members[0].refusal.Store(refusal)
+			time.AfterFunc(50*time.Millisecond, func() { c.members[0].refusal.Store(nil) })
+			if err := c.request(pb.KV_RangeStream_FullMethodName).RecvMsg(new(emptypb.Empty)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// After a cutover, one check of a proxy excludes all endpoints, and the next one adopts their cluster.
+func TestProxy_HoldsReadsWhileAllEndpointsAreExcluded(t *testing.T) {
+	for name, read := range map[string]func(*cluster) error{
+		"unary": func(c *cluster) error { _, err := c.Do(c.t.Context(), get); return err },
+		"streamed": func(c *cluster) error {
+			list, err := c.GetStream(c.t.Context(), "k")
+			if err == nil {
+				_, err = clientv3.GetStreamToGetResponse(list)
+			}
+			return err
+		},
+	} {
+		simulate(t, 1, func(t *testing.T, c *cluster) {
+			c.pool.options.Proxy = true
+			e := c.pool.Endpoints()[0]
+			c.pool.Record(e, Verdict{Problem: "belongs to another cluster", Foreign: true})
+			time.AfterFunc(time.Second, func() { c.pool.Record(e, Verdict{}) })
+			if err := read(c); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
 }
 
 func TestStreamedList_IsRepeatedAtAnotherMember(t *testing.T) {

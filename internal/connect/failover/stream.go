@@ -27,7 +27,7 @@ func (p *Pool) newStream(
 		// The pool leaves a starting member on its own. Without the header, that member would end the connection; see rpc.Divert.
 		ctx = metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false")
 	}
-	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries()}
+	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries(method)}
 	s.queues = method == heartbeatpb.Turns_Take_FullMethodName
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
@@ -36,7 +36,7 @@ func (p *Pool) newStream(
 	if s.rule == renews || s.rule == restartsList {
 		first.awaits = aRead
 	}
-	if err := s.attempt(first); err != nil {
+	if err := s.begin(first); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -59,6 +59,27 @@ type stream struct {
 
 func (s *stream) resumes() bool  { return s.rule == resumes || s.rule == renews }
 func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restartsList }
+
+// begin opens the stream. If that fails, one that can restart follows the same rules as after an error of its member.
+func (s *stream) begin(next plan) error {
+	for {
+		err := s.attempt(next)
+		if err == nil || !s.restarts() {
+			return err
+		}
+		s.pool.holdUnrouted(s.caller, err)
+		if !s.moves(&next, err) {
+			return err
+		}
+		next.tried = append(next.tried, nil) // it has reached no endpoint, but counts as a move
+	}
+}
+
+// moves reports whether a stream that can restart gets another attempt after one has failed.
+func (s *stream) moves(failed *plan, cause error) bool {
+	mayMove, hasNext := s.pool.prospects(s.caller, failed)
+	return mayMove && s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext}) == move
+}
 
 func (s *stream) attempt(next plan) error {
 	s.pool.awaitMember(s.caller)
@@ -169,11 +190,10 @@ func (s *stream) restart(cause error) error {
 		return cause
 	}
 	failed := s.pool.finish(s.call, context.Canceled)
-	mayMove, hasNext := s.pool.prospects(s.caller, &s.call.plan)
-	if failed == nil || !mayMove || s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext}) != move {
+	if failed == nil || !s.moves(&s.call.plan, cause) {
 		return cause
 	}
-	if err := s.attempt(plan{conn: s.call.conn, awaits: s.call.awaits, tried: append(s.call.tried, failed)}); err != nil {
+	if err := s.begin(plan{conn: s.call.conn, awaits: s.call.awaits, tried: append(s.call.tried, failed)}); err != nil {
 		return err
 	}
 	if err := s.ClientStream.SendMsg(s.request); err != nil && err != io.EOF { // io.EOF: RecvMsg returns the reason
