@@ -92,8 +92,20 @@ func build(source, name string) (string, error) {
 	return buildPackage(source, "./cmd/kvorum", name, "kvorum")
 }
 
+// builds has a function for each program that this process has asked for. It builds the program once, because the go command
+// needs a second of processor time even to find it up to date.
+var builds sync.Map
+
 // buildPackage builds a main package into a file of the cache directory with a name.
 func buildPackage(source, path, name, file string) (string, error) {
+	once, _ := builds.LoadOrStore(filepath.Join(name, file), sync.OnceValues(func() (string, error) {
+		return update(source, path, name, file)
+	}))
+	return once.(func() (string, error))()
+}
+
+// update runs the go command for buildPackage. Other processes wait meanwhile.
+func update(source, path, name, file string) (string, error) {
 	dir := cacheDir(filepath.Join("bin", name))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err

@@ -2,16 +2,12 @@ package program
 
 import (
 	"path/filepath"
-	"sync"
 	"testing"
 )
 
 // EarlierEtcds are the releases of etcd that have a module in test/compat/etcd, oldest first. 3.5.12 lacks the fixes of
 // 2024 for watches and compactions.
 var EarlierEtcds = []string{"3.5.12", "3.5.37", "3.6.18"}
-
-// etcdBuilds maps the path of a program in the cache to a function that builds it once.
-var etcdBuilds sync.Map
 
 // Etcd returns one of etcd's programs, of the version in test/bench/etcd: server, etcdctl or etcdutl.
 func Etcd(t testing.TB, name string) string {
@@ -30,14 +26,11 @@ func EarlierEtcd(t testing.TB, version string) string {
 // buildEtcd builds a program with the versions that a module requires, into a directory of the cache.
 func buildEtcd(t testing.TB, module, dir, name string) string {
 	t.Helper()
-	build, _ := etcdBuilds.LoadOrStore(filepath.Join(dir, name), sync.OnceValues(func() (string, error) {
-		source, err := root()
-		if err != nil {
-			return "", err
-		}
-		return buildPackage(filepath.Join(source, module), "go.etcd.io/etcd/"+name+"/v3", dir, name)
-	}))
-	binary, err := build.(func() (string, error))()
+	source, err := root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	binary, err := buildPackage(filepath.Join(source, module), "go.etcd.io/etcd/"+name+"/v3", dir, name)
 	if err != nil {
 		t.Fatal(err)
 	}
