@@ -102,16 +102,27 @@ func TestLargeFleet_WaitsForTheEndOfAnOutage(t *testing.T) {
 // An outage uses up the budgets of the clients, and only the next timely heartbeat refills them.
 func TestLargeFleet_KeepsItsLeasesWhenAMemberFreezesAfterAnOutage(t *testing.T) {
 	testenv.Full(t)
-	withLargeFleet(t, func(t *testing.T, c *cluster.Cluster) {
-		setPool(t, c, "first")
-		all := spreadMachines(t, c, 20, "", c.URLs()...)
-		strikeAll(c, 12*time.Second, (*cluster.Member).CutOff)
-		time.Sleep(3 * time.Second)
-		thaw := c.Others(c.Leader())[0].Freeze() // an election would extend the leases
-		time.Sleep(15 * time.Second)
-		thaw()
-		expectRecovery(t, c, all, 10*time.Second)
-	})
+	for name, tt := range map[string]struct {
+		strike        func(*cluster.Member) func()
+		length, pause time.Duration
+	}{
+		"soon after a partition": {(*cluster.Member).CutOff, 12 * time.Second, 3 * time.Second},
+		"during the recovery":    {(*cluster.Member).Freeze, 20 * time.Second, 1500 * time.Millisecond},
+		"after the recovery":     {(*cluster.Member).Freeze, 14 * time.Second, 6 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLargeFleet(t, func(t *testing.T, c *cluster.Cluster) {
+				setPool(t, c, "first")
+				all := spreadMachines(t, c, 20, "", c.URLs()...)
+				strikeAll(c, tt.length, tt.strike)
+				time.Sleep(tt.pause)
+				thaw := c.Others(c.Leader())[0].Freeze() // an election would extend the leases
+				time.Sleep(15 * time.Second)
+				thaw()
+				expectRecovery(t, c, all, 10*time.Second)
+			})
+		})
+	}
 }
 
 // A busy member pauses for its garbage collections, which can cause an election. If thousands of clients reacted to that, they

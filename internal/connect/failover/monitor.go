@@ -112,12 +112,11 @@ func (p *Pool) nextProbeLocked(e *Endpoint) time.Time {
 }
 
 // allowedProbeLocked returns the earliest time for a probe that only streams and background calls need. That is when the budget has
-// recovered, but the first probe of a silent endpoint must leave a third of the TTL. Until another endpoint passes a probe, the silence
+// recovered, but at most half of the shortest TTL after the last examination: until another endpoint passes a probe, a silence
 // counts as an overload, and awaitMember holds back the renewals.
 func (p *Pool) allowedProbeLocked(e *Endpoint) time.Time {
-	paid, latest := p.budget.Paid(), e.heard.Add(p.mu.ttl*2/3)
-	isProbed := e.probe != nil && (e.probe.isRunning() || !e.probe.began.Before(e.heard))
-	if p.mu.ttl > 0 && !isProbed && latest.Before(paid) {
+	paid, latest := p.budget.Paid(), e.examined.Add(p.mu.ttl/2)
+	if p.mu.ttl > 0 && latest.Before(paid) {
 		return latest
 	}
 	return paid
@@ -141,6 +140,7 @@ func (p *Pool) dueProbeLocked(e *Endpoint, t timing) (next time.Time) {
 // examine probes an endpoint. If that fails, it returns the probe, and whether another endpoint passes one (F2).
 func (p *Pool) examine(ctx context.Context, e *Endpoint) (failed *probe, leave bool) {
 	p.mu.Lock()
+	e.examined = time.Now()
 	own, limit := p.refreshLocked(e), min(e.probeLimit(), p.timingLocked().overdueMax)
 	p.mu.Unlock()
 	if own.passesWithin(ctx, limit) {
