@@ -23,6 +23,21 @@ import (
 
 // probe checks all members, and reports whether any has become healthy, unhealthy or foreign.
 func (u *Upstream) probe(ctx context.Context) bool {
+	changed, replaced := u.checkAll(ctx)
+	if replaced && u.Health() != nil {
+		u.options.Logger.Warn("the endpoints belong to another cluster now", "former", fmt.Sprintf("%x", u.cluster.Swap(0)))
+		u.checkAll(ctx) // adopts that cluster; until then, all calls wait
+		changed = true
+	}
+	if ctx.Err() == nil {
+		u.logHealth()
+	}
+	return changed
+}
+
+// checkAll makes one round of checks. It reports whether a verdict has changed, and whether a configured endpoint has served its
+// read with another cluster ID.
+func (u *Upstream) checkAll(ctx context.Context) (bool, bool) {
 	_ = u.pool.AdmitWrite(ctx) // so that the checks name the lineage. Only writes fail if the endpoints disagree
 	var changed, replaced atomic.Bool
 	var checks sync.WaitGroup
@@ -33,19 +48,14 @@ func (u *Upstream) probe(ctx context.Context) bool {
 			if ok && u.pool.Record(m.Endpoint, v) {
 				changed.Store(true)
 			}
-			if v.Foreign && v.MemberID != 0 && m.Configured { // it has served the read, with another cluster ID
+			if v.Foreign && v.MemberID != 0 && m.Configured {
 				replaced.Store(true)
 			}
 		})
 	}
 	checks.Wait()
 	u.reads.endRound()
-	if replaced.Load() && u.Health() != nil { // the next check adopts the new cluster
-		u.options.Logger.Warn("the endpoints belong to another cluster now", "former", fmt.Sprintf("%x", u.cluster.Swap(0)))
-	} else if ctx.Err() == nil {
-		u.logHealth()
-	}
-	return changed.Load()
+	return changed.Load(), replaced.Load()
 }
 
 // check returns the verdict on a member, or false if the last one stands.

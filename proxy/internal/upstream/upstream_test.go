@@ -156,6 +156,20 @@ func TestForeignMembers_AreNotUsed(t *testing.T) {
 	}
 }
 
+// All calls wait while the endpoints are excluded, so no pause may lie between the two checks.
+func TestReplacedCluster_IsAdoptedAtOnce(t *testing.T) {
+	member := &fake{cluster: 2, id: 1}
+	u, err := New(Options{Endpoints: []string{member.serve(t)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer u.Close()
+	u.cluster.Store(1)
+	if u.probe(t.Context()); u.Health() != nil || u.cluster.Load() != 2 {
+		t.Errorf("the proxy uses the cluster %d: %v", u.cluster.Load(), u.Health())
+	}
+}
+
 // A member without a quorum receives no calls, and its streams end.
 func TestUnhealthyMember_IsNotUsed(t *testing.T) {
 	first, second := &fake{cluster: 1, id: 1}, &fake{cluster: 1, id: 2}
