@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/status"
+
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -75,13 +77,18 @@ func TestFollow_ReportsACanceledCallbackOnlyIfTheProgramKeepsRunning(t *testing.
 	for _, tt := range []struct {
 		callback string
 		stops    bool
-	}{{"Apply", true}, {"Health", true}, {"Apply", false}, {"Health", false}} {
+		err      error
+	}{
+		{"Apply", true, context.Canceled}, {"Health", true, context.Canceled},
+		{"Health", true, status.FromContextError(context.Canceled).Err()},
+		{"Apply", false, context.Canceled}, {"Health", false, context.Canceled},
+	} {
 		withFolder(t, func(t *testing.T, f fixture) {
 			f.publish("a=1")
 			var isCanceled atomic.Bool
 			result := func(callback string) error {
 				if callback == tt.callback && isCanceled.Load() {
-					return fmt.Errorf("ping: %w", context.Canceled)
+					return fmt.Errorf("ping: %w", tt.err)
 				}
 				return nil
 			}

@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -309,7 +312,7 @@ func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool
 	selected, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
 	defer func() {
-		if f.reporter != nil && errors.Is(err, context.Canceled) {
+		if f.reporter != nil && (errors.Is(err, context.Canceled) || status.Code(err) == codes.Canceled) {
 			pause.For(selected, stopGrace)
 		}
 	}()
