@@ -15,7 +15,7 @@ type Endpoint struct {
 	evidence
 	pending   map[*call]struct{}
 	monitored bool        // a goroutine runs Pool.monitor
-	examined  time.Time   // when its monitor last began an examination
+	examined  time.Time   // when Pool.examine last began
 	suspected bool        // the monitor probes it even if no call is pending
 	probe     *probe      // the latest; may be nil
 	spare     spareRecord // see spare.go

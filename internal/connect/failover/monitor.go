@@ -151,7 +151,7 @@ func (p *Pool) examine(ctx context.Context, e *Endpoint) (failed *probe, leave b
 	isQueued := own.isRunning() && p.stateLocked(e) < silent // behind other traffic
 	if p.leastSlackLocked(e) > 0 {
 		// To an idle client, an overloaded cluster looks like a failed member. A probe costs twice as much as a heartbeat, so
-		// the probes of all clients would sustain the overload. The next one waits until the budget has recovered.
+		// the probes of all clients would sustain the overload. The next one waits for the budget; see allowedProbeLocked.
 		p.budget.Spend(0)
 		p.budget.Spend(0)
 	}

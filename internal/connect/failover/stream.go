@@ -68,17 +68,17 @@ func (s *stream) begin(next plan) error {
 			return err
 		}
 		s.pool.holdUnrouted(s.caller, err)
-		if !s.moves(&next, err) {
+		if !s.moves(&next, nil, err) {
 			return err
 		}
-		next.tried = append(next.tried, nil) // it has reached no endpoint, but counts as a move
+		next.tried = append(next.tried, nil) // counts as a move
 	}
 }
 
-// moves reports whether a stream that can restart gets another attempt after one has failed.
-func (s *stream) moves(failed *plan, cause error) bool {
+// moves reports whether a stream that can restart gets another attempt after one has failed. at is nil if that one was not sent.
+func (s *stream) moves(failed *plan, at *Endpoint, cause error) bool {
 	mayMove, hasNext := s.pool.prospects(s.caller, failed)
-	return mayMove && s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext}) == move
+	return mayMove && s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext && at != nil}) == move
 }
 
 func (s *stream) attempt(next plan) error {
@@ -190,7 +190,7 @@ func (s *stream) restart(cause error) error {
 		return cause
 	}
 	failed := s.pool.finish(s.call, context.Canceled)
-	if failed == nil || !s.moves(&s.call.plan, cause) {
+	if failed == nil || !s.moves(&s.call.plan, failed, cause) {
 		return cause
 	}
 	if err := s.begin(plan{conn: s.call.conn, awaits: s.call.awaits, tried: append(s.call.tried, failed)}); err != nil {

@@ -24,7 +24,7 @@ const (
 // spare connections and reloads. All clients make them at the same time, and when the cluster can least afford them.
 //
 // It is a token bucket that gains one token in two intervals of heartbeats. A client in trouble therefore adds less than an
-// idle one costs, and the member sets the rate of both. A timely heartbeat refills the bucket.
+// idle one costs, except for what its leases need, and the member sets the rate of both. A timely heartbeat refills the bucket.
 //
 // The zero value is ready for use, and a nil Budget delays nothing. It is safe for concurrent use.
 type Budget struct {

@@ -26,7 +26,7 @@ func (u *Upstream) probe(ctx context.Context) bool {
 	changed, replaced := u.checkAll(ctx)
 	if replaced && u.Health() != nil {
 		u.options.Logger.Warn("the endpoints belong to another cluster now", "former", fmt.Sprintf("%x", u.cluster.Swap(0)))
-		u.checkAll(ctx) // adopts that cluster; until then, all calls wait
+		u.checkAll(ctx) // adopts that cluster; until then, no endpoint takes calls
 		changed = true
 	}
 	if ctx.Err() == nil {

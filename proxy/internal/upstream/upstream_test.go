@@ -156,7 +156,7 @@ func TestForeignMembers_AreNotUsed(t *testing.T) {
 	}
 }
 
-// All calls wait while the endpoints are excluded, so no pause may lie between the two checks.
+// No call succeeds while the endpoints are excluded, so no pause may lie between the two checks.
 func TestReplacedCluster_IsAdoptedAtOnce(t *testing.T) {
 	member := &fake{cluster: 2, id: 1}
 	u, err := New(Options{Endpoints: []string{member.serve(t)}})
