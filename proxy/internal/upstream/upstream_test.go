@@ -165,7 +165,8 @@ func TestReplacedCluster_IsAdoptedAtOnce(t *testing.T) {
 	}
 	defer u.Close()
 	u.cluster.Store(1)
-	if u.probe(t.Context()); u.Health() != nil || u.cluster.Load() != 2 {
+	u.probe(t.Context())
+	if u.Health() != nil || u.cluster.Load() != 2 {
 		t.Errorf("the proxy uses the cluster %d: %v", u.cluster.Load(), u.Health())
 	}
 }
