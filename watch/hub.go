@@ -43,6 +43,8 @@ type Hub struct {
 		touched []*Stream // streams with staged events of the current batch
 		found   []*group
 		closed  bool
+
+		compacted state.Revision // the last compaction that the streams were told of
 	}
 }
 
@@ -58,6 +60,7 @@ func New(o Options) *Hub {
 	head := o.View().Revision
 	h.head.Store(int64(head))
 	h.mu.index = newIndex()
+	h.mu.compacted = o.View().Compacted
 	h.mu.recent = recent{limit: knob.Apply(knob.WatchRecent, o.RecentBytes), from: head + 1}
 	h.mu.streams = map[*Stream]struct{}{}
 	return h
@@ -72,6 +75,7 @@ func (h *Hub) Head() state.Revision { return state.Revision(h.head.Load()) }
 func (h *Hub) Publish(outcomes []state.Outcome, head state.Revision) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	defer h.announceCompaction() // after the head has moved
 	if h.mu.index.empty() {
 		if h.Head() != head {
 			h.mu.recent.restart(head + 1)
@@ -97,6 +101,19 @@ func (h *Hub) Publish(outcomes []state.Outcome, head state.Revision) {
 	clear(h.mu.touched)
 	h.mu.touched = h.mu.touched[:0]
 	h.head.Store(int64(head))
+}
+
+// announceCompaction tells the streams of a new compaction. An idle watcher could no longer resume at the last position
+// that its client knows, so it needs a new one. The caller holds h.mu.
+func (h *Hub) announceCompaction() {
+	at := h.options.View().Compacted
+	if at == h.mu.compacted {
+		return
+	}
+	h.mu.compacted = at
+	for s := range h.mu.streams {
+		s.noteCompaction()
+	}
 }
 
 // stage adds the events of one revision to the staged deliveries of the streams

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/kvorum/kvorum/state"
@@ -11,6 +12,7 @@ type progress struct {
 	requested bool // the client asked for the position of all watchers
 	interval  time.Duration
 	reports   []report // in the order in which they are due
+	live      int      // the number of reports after those of canceled cursors were last removed
 	now       time.Time
 	timer     *time.Timer // nil until the first report
 	fires     time.Time   // when timer fires
@@ -20,9 +22,24 @@ type progress struct {
 type report struct {
 	cursor *cursor
 	due    time.Time // zero until the clock was read
+	forced bool      // it is sent even if the cursor has not been idle
 }
 
-func (p *progress) add(c *cursor) { p.reports = append(p.reports, report{cursor: c}) }
+func (p *progress) add(c *cursor) {
+	if len(p.reports) > 2*p.live { // a stream may create and cancel many watchers within one interval
+		p.reports = slices.DeleteFunc(p.reports, func(r report) bool { return r.cursor.canceled })
+		p.live = len(p.reports)
+	}
+	p.reports = append(p.reports, report{cursor: c})
+}
+
+// force makes all reports due.
+func (p *progress) force() {
+	now := time.Now()
+	for i := range p.reports {
+		p.reports[i].due, p.reports[i].forced = now, true
+	}
+}
 
 // next returns the next report, if one is due. Every event up to head was sent
 // to the synced cursors; synced reports whether those are all.
@@ -32,15 +49,15 @@ func (p *progress) next(head state.Revision, synced bool) (Message, bool) {
 		return Message{ID: NoID, Revision: head}, true
 	}
 	for len(p.reports) > 0 && !p.reports[0].due.After(p.now) {
-		c := p.reports[0].cursor
+		c, forced := p.reports[0].cursor, p.reports[0].forced
 		p.reports = p.reports[1:]
 		if c.canceled {
 			continue
 		}
-		p.reports = append(p.reports, report{c, p.now.Add(p.interval)})
+		p.reports = append(p.reports, report{cursor: c, due: p.now.Add(p.interval)})
 		idle := !c.busy
 		c.busy = false
-		if idle && !c.unsynced && c.from <= head+1 {
+		if (idle || forced) && !c.unsynced && c.from <= head+1 {
 			return Message{ID: c.id, Revision: head}, true
 		}
 	}

@@ -24,7 +24,7 @@ type Request struct {
 	NoPut    bool // omit puts
 	NoDelete bool // omit deletions
 	Previous bool // send with each event the pair that it replaced
-	Progress bool // report the watcher's position at intervals while it is idle
+	Progress bool // report the watcher's position at intervals while it is idle, and after a compaction
 	Fragment bool // the events of a revision may be sent in several responses
 
 	Count   *atomic.Int64 // incremented while the watcher exists; may be nil
@@ -146,6 +146,8 @@ type Stream struct {
 		queue    queue
 		notify   func() // called with every wake; may be nil
 		progress bool   // the client requested the position of all watchers
+
+		compacted bool // the history was compacted since the queue was last taken
 	}
 
 	// Owned by Next.
@@ -438,6 +440,14 @@ func (s *Stream) push(head state.Revision) {
 	s.staged = reuse(s.staged)
 }
 
+// noteCompaction makes the stream report the position of each watcher that wants progress.
+func (s *Stream) noteCompaction() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.compacted = true
+	s.signal()
+}
+
 // dropAll records that the events from a revision up to head were not
 // published. The caller holds hub.mu.
 func (s *Stream) dropAll(from, head state.Revision) {
@@ -541,6 +551,10 @@ func (s *Stream) take() (more bool, err error) {
 	}
 	if len(s.out.replies) > 0 {
 		wake(s.space)
+	}
+	if s.mu.compacted {
+		s.mu.compacted = false
+		s.progress.force()
 	}
 	due := s.progress.tick()
 	return due || len(s.out.deliveries) > 0 || len(gaps) > 0 || s.progress.requested, nil

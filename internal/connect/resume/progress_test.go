@@ -35,6 +35,7 @@ type server struct {
 	cutOff     bool
 	noProgress bool    // as if a watcher were reading history
 	starts     []int64 // of the watchers
+	notifies   []int64 // the IDs of those that have asked for notifications
 	progresses int
 }
 
@@ -60,6 +61,9 @@ func (s *server) Send(r *pb.WatchRequest) error {
 	case create != nil:
 		s.starts = append(s.starts, create.StartRevision)
 		s.responses <- created(create.WatchId, 50)
+		if create.ProgressNotify {
+			s.notifies = append(s.notifies, create.WatchId)
+		}
 	case r.GetProgressRequest() != nil:
 		s.progresses++
 		if !s.noProgress && s.reason != ignored {
@@ -157,6 +161,24 @@ func TestStream_TrustsProgressOnlyIfItsServerOrdersIt(t *testing.T) {
 			if servers[i].progresses != want {
 				t.Errorf("server %d received %d progress requests, want %d", i, servers[i].progresses, want)
 			}
+		}
+	})
+}
+
+func TestStream_AdvancesAnIdleWatcherAfterACompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := newServer(ordered), newServer(ordered)
+		_, stop := watchAt(t, Options{Transparent: true}, first, second)
+		for _, id := range first.notifies {
+			first.responses <- notification(id, 40)
+		}
+		first.responses <- nil
+		time.Sleep(time.Second)
+		if got, _ := stop(); len(got) != 1 {
+			t.Errorf("got %v, want only the confirmation", got)
+		}
+		if !slices.Equal(second.starts, []int64{40}) {
+			t.Errorf("the watch resumed at %v, want the compacted revision", second.starts)
 		}
 	})
 }

@@ -7,7 +7,8 @@
 // A watcher without events keeps an old revision, which has been compacted by the time it is needed. So the stream
 // requests progress notifications, and advances all watchers to their revision. But some servers send such a notification
 // ahead of events that they have already queued. A watcher that resumed there would skip them, so each connection first
-// finds out what kind of server it has reached (progress.go).
+// finds out what kind of server it has reached (progress.go). A compaction can still pass a position that is seconds old, so
+// kvorum notifies the watchers with ProgressNotify after each one. A transparent stream sets that option for all its watchers.
 //
 // A stream may end without an error. A member can be frozen, or cut off from the others, while a balancer keeps the
 // connection alive. Silence alone proves nothing, since the keys may not have changed. So the stream sends requests that a
@@ -104,7 +105,7 @@ func Watch(ctx context.Context, o Options) *Stream {
 		o.Receive = receiveWhole
 	}
 	s := &Stream{ctx: ctx, options: o, wake: make(chan struct{}, 1)}
-	s.mu.all, s.mu.logsIn = map[int64]*watcher{}, o.LogsIn
+	s.mu.all, s.mu.logsIn, s.mu.transparent = map[int64]*watcher{}, o.LogsIn, o.Transparent
 	s.timeoutTicks.Store(silentTicks)
 	return s
 }

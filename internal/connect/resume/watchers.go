@@ -50,6 +50,7 @@ type watchers struct {
 	all           map[int64]*watcher // by watcher.id; without canceled ones
 	nextID        int64
 	logsIn        bool // see Options.LogsIn
+	transparent   bool // see Options.Transparent
 	wantsProgress bool // a progress request of the caller has no response yet
 	hidesProgress bool // the caller has its response, so further ones result from the stream's own requests
 
@@ -96,6 +97,7 @@ func (ws *watchers) send(r *pb.WatchRequest) {
 func (ws *watchers) create(w *watcher) {
 	r := proto.CloneOf(w.request)
 	r.StartRevision, r.WatchId = w.next, w.requestedID()
+	r.ProgressNotify = r.ProgressNotify || ws.transparent // kvorum then also reports the position after a compaction
 	// Older releases of etcd accept a watcher that begins at the compacted revision, but omit the deletions of that
 	// revision. A watcher that resumes one revision earlier gets an error instead.
 	if w.overlaps = w.confirmed && w.next > 1 && !ws.keepsDeletions; w.overlaps {
@@ -170,6 +172,9 @@ func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 		w.next = max(w.next, r.Events[len(r.Events)-1].Kv.GetModRevision()+1)
 	default:
 		w.next = max(w.next, r.Header.GetRevision()+1)
+		if ws.transparent && !w.request.ProgressNotify {
+			return false, nil
+		}
 	}
 	r.WatchId = w.id
 	return true, nil
