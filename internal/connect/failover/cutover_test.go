@@ -38,3 +38,14 @@ func TestOutlastCutover_WaitsOnlyWhileACutoverIsLikely(t *testing.T) {
 		expect(t.Context(), "a later call", time.Hour, 0)
 	})
 }
+
+func TestCompaction_OutlastsACutover(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		time.Sleep(time.Minute)
+		c.members[0].refusal.Store(fault.Corrupt)
+		time.AfterFunc(3*time.Second, func() { c.members[0].refusal.Store(nil) })
+		if _, err := c.Compact(t.Context(), 1); err != nil {
+			t.Error(err)
+		}
+	})
+}
