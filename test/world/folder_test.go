@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/format/releasekey"
 	recipe "github.com/kvorum/kvorum/internal/recipe/release"
 )
 
@@ -141,11 +142,20 @@ func (w *world) maintainFolder() {
 	w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) {
 		w.editUnlessLagging()
 		for _, prefix := range []string{folderPrefix, subfolderPrefix} {
-			if number := w.unfinishedRelease(prefix); number != 0 {
+			// The publisher may finish between the first two reads.
+			if number := w.unfinishedRelease(prefix); number != 0 && w.hasNoPublisher(prefix) && w.unfinishedRelease(prefix) == number {
 				w.operate(shopUser, "", "release rollback %s %d", prefix, number)
 			}
 		}
 	})
+}
+
+// hasNoPublisher reports whether the lock of a folder's releases is known to be free.
+func (w *world) hasNoPublisher(prefix string) bool {
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	r, err := w.observer.Etcd().Get(ctx, releasekey.Root+prefix+releasekey.Marker+releasekey.Lock)
+	return err == nil && r.Count == 0
 }
 
 // unfinishedRelease returns the number of a folder's release that is only partly written, or 0.
