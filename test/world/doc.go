@@ -91,6 +91,6 @@
 //   - The disk thread of the log and DNS wait in the kernel, where virtual time stops. Both are off.
 //   - Computing takes no time, and writes to the network never block, so only the action "overload" builds up a queue.
 //   - gRPC holds the mutex of a stream while it waits for a connection to retry it on. A concurrent Send stops virtual time,
-//     so a run fails, rarely, with a standstill in clientStream.withRetry.
+//     which ends a run, rarely, with a standstill in clientStream.withRetry. Such a run starts over once.
 //   - The race detector is of no use, since the commands share a process, and each sets variables of gRPC and cobra.
 package world

@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -164,7 +163,17 @@ func execute(t *testing.T, s schedule) *failure {
 	return found
 }
 
+// executeWithOutput starts over once if gRPC has stopped virtual time; see the package comment. The schedule must then pass as a whole.
 func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
+	output, found := executeOnce(t, s)
+	if found != nil && found.kind == "" && isStoppedByGRPC(output) {
+		t.Logf("the run starts over:\n%s", output)
+		return executeOnce(t, s)
+	}
+	return output, found
+}
+
+func executeOnce(t *testing.T, s schedule) (string, *failure) {
 	dir := virtual.TempDir(t)
 	defer os.RemoveAll(dir) // a reduction makes many runs in one test
 	if err := os.WriteFile(filepath.Join(dir, scheduleFile), []byte(s.String()), 0o600); err != nil {
@@ -228,38 +237,6 @@ func TestChild(t *testing.T) {
 		}()
 		newWorld(s, dir, log).run()
 	})
-}
-
-// detectStandstill ends the process if virtual time has not advanced for a real minute, and prints the goroutines that
-// prevent it. Usually one of them waits for a sync.Mutex whose holder waits for the network: use package longlock there.
-//
-// While any of them can run, the host may just be overloaded, so the limit is ten minutes.
-func detectStandstill(seconds *atomic.Int64) {
-	for last, still := int64(-1), 0; ; still++ { // one long sleep would also count the time of a suspension
-		time.Sleep(time.Second)
-		if now := seconds.Load(); now != last {
-			last, still = now, 0
-		}
-		if still == 0 || still%60 != 0 {
-			continue
-		}
-		if report := describeStandstill(); still >= 600 || !activeGoroutine.MatchString(report) {
-			fmt.Print(report)
-			os.Exit(1)
-		}
-	}
-}
-
-var activeGoroutine = regexp.MustCompile(`goroutine \d+ \[(runnable|running|syscall)`)
-
-func describeStandstill() (report string) {
-	stacks := make([]byte, 16<<20)
-	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
-		if state, _, _ := strings.Cut(stack, "\n"); strings.Contains(state, "bubble") && !strings.Contains(state, "durable") {
-			report += fmt.Sprintf("virtual time stands still because of %s\n", stack)
-		}
-	}
-	return report
 }
 
 func TestFullTier_HasEveryAction(t *testing.T) {
