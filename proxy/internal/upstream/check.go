@@ -37,7 +37,7 @@ func (u *Upstream) probe(ctx context.Context) bool {
 
 // checkAll makes one round of checks. It reports whether a verdict has changed, and whether a configured endpoint has served its
 // read with another cluster ID.
-func (u *Upstream) checkAll(ctx context.Context) (bool, bool) {
+func (u *Upstream) checkAll(ctx context.Context) (hasChanged, isReplaced bool) {
 	_ = u.pool.AdmitWrite(ctx) // so that the checks name the lineage. Only writes fail if the endpoints disagree
 	var changed, replaced atomic.Bool
 	var checks sync.WaitGroup
