@@ -87,7 +87,7 @@ func TestRules_CoverEveryMethod(t *testing.T) {
 
 func checkRule(t *testing.T, prefix string, m protoreflect.MethodDescriptor) {
 	rule, stated := rules[prefix+string(m.Name())]
-	fits := rule == repeats || rule == takesID || rule == claims
+	fits := rule == commits || rule == repeats || rule == takesID || rule == claims
 	if m.IsStreamingClient() {
 		fits = rule == resumes || rule == renews
 	} else if m.IsStreamingServer() {

@@ -89,14 +89,20 @@ func (p *Pool) invoke(
 	ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
 ) (err error) {
 	r, rule := &request{method, in, out, conn, invoke, o}, ruleOf(method, in)
-	writes := rule != repeats && !listsAlarms(in)
-	if err := p.awaitCluster(ctx, conn, writes); err != nil {
+	if err := p.awaitCluster(ctx, conn, rule != repeats && !listsAlarms(in)); err != nil {
 		return err
 	}
-	if writes && rule != claims { // a worker repeats its calls itself
-		err = p.OutlastCutover(ctx, func() error { return p.follow(ctx, rule, r) })
-	} else {
-		err = p.follow(ctx, rule, r)
+	switch rule {
+	case takesID:
+		err = p.OutlastCutover(ctx, func() error { return p.write(ctx, r) })
+	case repeats:
+		_, _, err = p.deliver(ctx, plan{request: r, awaits: aRead})
+	case claims:
+		_, _, err = p.deliver(ctx, plan{request: r, awaits: anEvent})
+	case commits:
+		err = p.OutlastCutover(ctx, func() error { return p.executeOnce(ctx, r) })
+	default:
+		err = p.executeOnce(ctx, r)
 	}
 	if err == nil {
 		return nil
@@ -117,18 +123,9 @@ func (p *Pool) invoke(
 	return err
 }
 
-// follow makes the attempts of a unary call that its rule allows.
-func (p *Pool) follow(ctx context.Context, rule rule, r *request) (err error) {
-	switch rule {
-	case takesID:
-		err = p.write(ctx, r)
-	case repeats:
-		_, _, err = p.deliver(ctx, plan{request: r, awaits: aRead})
-	case claims:
-		_, _, err = p.deliver(ctx, plan{request: r, awaits: anEvent})
-	default:
-		_, _, err = p.deliver(ctx, plan{request: r, awaits: aCommit, unconfirmed: p.unconfirmed(ctx, 0)})
-	}
+// executeOnce sends a call that moves only if a member has rejected it.
+func (p *Pool) executeOnce(ctx context.Context, r *request) error {
+	_, _, err := p.deliver(ctx, plan{request: r, awaits: aCommit, unconfirmed: p.unconfirmed(ctx, 0)})
 	return err
 }
 

@@ -18,6 +18,10 @@ const (
 	// has rejected it. Unknown methods have this rule too.
 	stays rule = iota
 
+	// commits is like stays, for a change of keys or users in a single step. The source of a cutover rejects it without effect, so
+	// it waits for the redirection; see cutover.go.
+	commits
+
 	// repeats is for a unary call that changes nothing. It is sent again.
 	repeats
 
@@ -52,7 +56,7 @@ var rules = map[string]rule{
 	pb.KV_Put_FullMethodName:         takesID,
 	pb.KV_DeleteRange_FullMethodName: takesID,
 	pb.KV_Txn_FullMethodName:         takesID, // but see ruleOf
-	pb.KV_Compact_FullMethodName:     stays,
+	pb.KV_Compact_FullMethodName:     commits,
 
 	pb.Watch_Watch_FullMethodName: resumes,
 
@@ -83,26 +87,26 @@ var rules = map[string]rule{
 	pb.Auth_UserList_FullMethodName:             repeats,
 	pb.Auth_RoleGet_FullMethodName:              repeats,
 	pb.Auth_RoleList_FullMethodName:             repeats,
-	pb.Auth_AuthEnable_FullMethodName:           stays,
-	pb.Auth_AuthDisable_FullMethodName:          stays,
-	pb.Auth_UserAdd_FullMethodName:              stays,
-	pb.Auth_UserDelete_FullMethodName:           stays,
-	pb.Auth_UserChangePassword_FullMethodName:   stays,
-	pb.Auth_UserGrantRole_FullMethodName:        stays,
-	pb.Auth_UserRevokeRole_FullMethodName:       stays,
-	pb.Auth_RoleAdd_FullMethodName:              stays,
-	pb.Auth_RoleDelete_FullMethodName:           stays,
-	pb.Auth_RoleGrantPermission_FullMethodName:  stays,
-	pb.Auth_RoleRevokePermission_FullMethodName: stays,
+	pb.Auth_AuthEnable_FullMethodName:           commits,
+	pb.Auth_AuthDisable_FullMethodName:          commits,
+	pb.Auth_UserAdd_FullMethodName:              commits,
+	pb.Auth_UserDelete_FullMethodName:           commits,
+	pb.Auth_UserChangePassword_FullMethodName:   commits,
+	pb.Auth_UserGrantRole_FullMethodName:        commits,
+	pb.Auth_UserRevokeRole_FullMethodName:       commits,
+	pb.Auth_RoleAdd_FullMethodName:              commits,
+	pb.Auth_RoleDelete_FullMethodName:           commits,
+	pb.Auth_RoleGrantPermission_FullMethodName:  commits,
+	pb.Auth_RoleRevokePermission_FullMethodName: commits,
 
 	"/v3lockpb.Lock/Lock":   stays,
-	"/v3lockpb.Lock/Unlock": stays,
+	"/v3lockpb.Lock/Unlock": commits,
 
 	"/v3electionpb.Election/Leader":   repeats,
 	"/v3electionpb.Election/Observe":  restarts,
 	"/v3electionpb.Election/Campaign": stays,
-	"/v3electionpb.Election/Proclaim": stays,
-	"/v3electionpb.Election/Resign":   stays,
+	"/v3electionpb.Election/Proclaim": commits,
+	"/v3electionpb.Election/Resign":   commits,
 
 	heartbeatpb.Heartbeats_Send_FullMethodName: repeats,
 	heartbeatpb.Turns_Take_FullMethodName:      restarts,
