@@ -34,7 +34,7 @@ var ErrSilent = status.Error(codes.Unavailable, "the server does not respond on 
 
 // A member that is cut off from the others still responds, but has no new events. So a stream requires a leader even
 // if its caller does not. If it finds none for leaderSearch, it connects without that condition, and searches again
-// whenever that connection is idle.
+// whenever that connection is idle. The notifications of single watchers do not count, since any member sends them.
 const leaderSearch = time.Second
 
 var errSearchLeader = errors.New("the stream searches for a member with a leader")
@@ -44,6 +44,7 @@ type meteredStream struct {
 	pb.Watch_WatchClient
 	waiting atomic.Bool  // the stream is being opened, or Recv is running
 	silence atomic.Int64 // ticks of the current wait
+	idle    atomic.Int64 // like silence, but it continues after the notification of a single watcher
 	waited  int64        // ticks of the last wait; owned by the caller of Recv
 }
 
@@ -52,6 +53,9 @@ func (m *meteredStream) Recv() (*pb.WatchResponse, error) {
 	r, err := m.Watch_WatchClient.Recv()
 	m.waiting.Store(false)
 	m.waited = m.silence.Swap(0)
+	if len(r.GetEvents()) > 0 || r.GetCreated() || r.GetWatchId() == noID {
+		m.idle.Store(0)
+	}
 	return r, err
 }
 
@@ -71,16 +75,16 @@ func (s *Stream) monitor(c *connection) {
 		if s.mu.heartbeats.confirmed {
 			s.mu.heartbeats.confirmed, untracked = false, 0
 		}
-		var silence int64
+		var silence, idle int64
 		if c.stream.waiting.Load() && len(s.mu.all) > 0 {
-			silence = c.stream.silence.Add(1)
+			silence, idle = c.stream.silence.Add(1), c.stream.idle.Add(1)
 		} else {
 			c.stream.silence.Store(0)
 		}
 		switch {
 		case silence >= s.timeoutTicks.Load():
 			c.cancel(ErrSilent)
-		case silence == requestTicks && c.leaderless && len(s.mu.creating) == 0 && s.mu.connected:
+		case idle >= requestTicks && c.leaderless && len(s.mu.creating) == 0 && s.mu.connected:
 			c.cancel(errSearchLeader)
 		case silence == probeTicks:
 			s.mu.probe()

@@ -222,6 +222,25 @@ func TestStream_ReplacesOnlyASilentConnection(t *testing.T) {
 	}
 }
 
+func TestStream_LeavesAMemberWithoutALeaderDespiteItsNotifications(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cutOff, working := newServer(ordered), newServer(ordered)
+		cutOff.cutOff = true
+		_, stop := watchAt(t, Options{Transparent: true}, cutOff, working)
+		for range 20 {
+			time.Sleep(tick / 2)
+			cutOff.locked(func() {
+				for _, id := range cutOff.notifies {
+					cutOff.responses <- notification(id, 50)
+				}
+			})
+		}
+		if got, _ := stop(); len(got) != 1 || len(working.starts) != 1 {
+			t.Errorf("got %v, and the watch started at %v with a leader", got, working.starts)
+		}
+	})
+}
+
 func TestStream_PrefersAMemberWithALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cutOff, working := newServer(ordered), newServer(ordered)
