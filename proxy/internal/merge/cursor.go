@@ -299,10 +299,10 @@ func (w *Watches) advance(c *cursor, header *pb.ResponseHeader) {
 }
 
 // notifyProgress sends a progress notification to the watchers that requested
-// them.
+// them, unless their client does not read (MG3).
 func (w *Watches) notifyProgress(c *cursor, header *pb.ResponseHeader) {
 	for x := range c.watchers {
-		if x.progressNotify && x.announced && x.next <= header.Revision+1 {
+		if x.progressNotify && x.announced && x.next <= header.Revision+1 && !x.client.out.full(w.options.QueueBytesMax) {
 			x.client.put(&pb.WatchResponse{Header: header, WatchId: x.id})
 		}
 	}

@@ -490,6 +490,19 @@ func (f *front) happened(r *pb.WatchCreateRequest, from, to int64) (n int) {
 }
 
 // A client can read its whole queue before the watcher that has filled it is paused.
+func TestNotifications_StayWithinTheQueueOfAClient(t *testing.T) {
+	w := NewWatches(WatchOptions{QueueBytesMax: 10 * controlBytes})
+	defer w.Close()
+	s := w.register(t.Context())
+	c := &cursor{watchers: map[*watcher]struct{}{{client: s, progressNotify: true, announced: true}: {}}}
+	for range 100 {
+		w.notifyProgress(c, &pb.ResponseHeader{Revision: 1})
+	}
+	if queued, _ := s.out.take(t.Context()); len(queued) != 10 {
+		t.Errorf("%d notifications are queued, want 10", len(queued))
+	}
+}
+
 func TestPause_AfterTheClientHasReadEverything(t *testing.T) {
 	f := newFront(t, WatchOptions{})
 	c := f.open()
