@@ -44,7 +44,7 @@ type Hub struct {
 		found   []*group
 		closed  bool
 
-		compacted state.Revision // the last compaction that the streams were told of
+		compacted state.Revision // the last compaction that was announced
 	}
 }
 
@@ -103,7 +103,7 @@ func (h *Hub) Publish(outcomes []state.Outcome, head state.Revision) {
 	h.head.Store(int64(head))
 }
 
-// announceCompaction tells the streams of a new compaction. An idle watcher could no longer resume at the last position
+// announceCompaction notifies the streams of a new compaction. An idle watcher could no longer resume at the last position
 // that its client knows, so it needs a new one. The caller holds h.mu.
 func (h *Hub) announceCompaction() {
 	at := h.options.View().Compacted
