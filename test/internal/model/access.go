@@ -28,6 +28,11 @@ func (a Access) writes(key, end []byte, returnsPrevious bool) bool {
 	return a.covers(a.Write, key, end) && (!returnsPrevious || a.reads(key, end))
 }
 
+// CanSucceed reports whether a request is valid, and permitted in some state.
+func (a Access) CanSucceed(request proto.Message) bool {
+	return validate(request) == nil && a.permits(request, nil)
+}
+
 // permits reports whether the user may send a request. A transaction needs the permissions of both branches, and a lease
 // those of its keys.
 func (a Access) permits(request proto.Message, now keys) bool {
