@@ -78,9 +78,9 @@ func (s session) sendOne(running context.Context, random *rand.Rand, generate fu
 		_, isRenewal := c.request.(*pb.LeaseKeepAliveRequest)
 		// The generator knows no quotas, so the careless team reaches its own without any planned work.
 		isOverQuota := s.user == carelessName && (coord.Is(err, faults.LeaseQuota) || coord.Is(err, faults.NoSpace))
-		// A request that fails in any case may end with an uncertain error, since clusters do not record that refusal.
-		mustSucceed := !isRenewal && !isOverQuota && s.client.Access.CanSucceed(c.request)
-		if s.protocol.name() == "client" && mustSucceed && running.Err() == nil {
+		// A write that fails in any case may end with an uncertain error, since clusters do not record that refusal.
+		isFutile := s.client.Access.IsFutileWrite(c.request) && ctx.Err() == nil
+		if s.protocol.name() == "client" && !isRenewal && !isOverQuota && !isFutile && running.Err() == nil {
 			s.w.unnoticed(fmt.Errorf("%v: %w", o, err))
 		}
 		pause.For(ctx, 200*time.Millisecond) // or else errors that come at once would multiply the load

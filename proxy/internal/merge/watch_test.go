@@ -489,7 +489,6 @@ func (f *front) happened(r *pb.WatchCreateRequest, from, to int64) (n int) {
 	return n
 }
 
-// A client can read its whole queue before the watcher that has filled it is paused.
 func TestNotifications_StayWithinTheQueueOfAClient(t *testing.T) {
 	w := NewWatches(WatchOptions{QueueBytesMax: 10 * controlBytes})
 	defer w.Close()
@@ -503,6 +502,7 @@ func TestNotifications_StayWithinTheQueueOfAClient(t *testing.T) {
 	}
 }
 
+// A client can read its whole queue before the watcher that has filled it is paused.
 func TestPause_AfterTheClientHasReadEverything(t *testing.T) {
 	f := newFront(t, WatchOptions{})
 	c := f.open()

@@ -28,9 +28,16 @@ func (a Access) writes(key, end []byte, returnsPrevious bool) bool {
 	return a.covers(a.Write, key, end) && (!returnsPrevious || a.reads(key, end))
 }
 
-// CanSucceed reports whether a request is valid, and permitted in some state.
-func (a Access) CanSucceed(request proto.Message) bool {
-	return validate(request) == nil && a.permits(request, nil)
+// IsFutileWrite reports whether a request would change the store, but is invalid or forbidden in any state.
+func (a Access) IsFutileWrite(request proto.Message) bool {
+	isWrite := slices.ContainsFunc(parts(request), func(part proto.Message) bool {
+		switch part.(type) {
+		case *pb.PutRequest, *pb.DeleteRangeRequest, *pb.CompactionRequest:
+			return true
+		}
+		return false
+	})
+	return isWrite && (validate(request) != nil || !a.permits(request, nil))
 }
 
 // permits reports whether the user may send a request. A transaction needs the permissions of both branches, and a lease
