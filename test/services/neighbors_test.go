@@ -75,6 +75,7 @@ func TestTurns_OfOneUserDoNotBlockAnother(t *testing.T) {
 		c.EnableUsers(map[string][]string{"shop": {"readwrite --prefix /shop/"}})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+		filled := time.Now()
 		for _, m := range c.Members {
 			turns := heartbeatpb.NewTurnsClient(coord.WithPassword(m.User().Conn(), "shop", cluster.Password))
 			for range 500 { // none of them ends its turn
@@ -83,8 +84,9 @@ func TestTurns_OfOneUserDoNotBlockAnother(t *testing.T) {
 			}
 		}
 		proxy := c.StartProxy("/team")
-		time.Sleep(time.Second)
 		for i, urls := range [][]string{c.URLs(), {proxy.URL}} {
+			// The seats become free once a second, at slightly different times on each member. A load begins halfway between.
+			time.Sleep(1500*time.Millisecond - time.Since(filled)%time.Second)
 			began := time.Now()
 			_, err := c.User().As("root").At(urls...).Client().Resolve(within(t), fmt.Sprint("service", i))
 			if took := time.Since(began); err != nil || took > 1100*time.Millisecond || took < 100*time.Millisecond {
