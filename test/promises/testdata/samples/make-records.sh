@@ -25,6 +25,10 @@ if [[ $VERSION != 0.[12].0 ]]; then
 	kvorum enqueue mail claimed
 	curl -fs -D "$samples/claim.txt" -X POST "$api/queues/mail/take?ttl=86400"
 	kvorum enqueue mail delayed --delay 24h
+	if [[ $VERSION != 0.[4-8].0 ]]; then
+		# A delay also stores its due time, which must not pass while the sample is in use. The longest delay is too short for that.
+		kvorum put "$(kvorum get --prefix /kvorum/queues/mail/delays/ --keys-only | head -1)" 2200-01-01T00:00:01.5Z --ignore-lease
+	fi
 	kvorum enqueue mail waiting
 	for id in n1 n2; do curl -fs -X PUT "$api/services/web/$id" -d addr=10.0.0.1:80 -d ttl=86400 -d tag=eu; done
 	kvorum drain web/n2 --reason update
