@@ -5,10 +5,8 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -67,33 +65,12 @@ func Current(t testing.TB) string {
 	return binary
 }
 
-// statSources makes a test's cached result depend on the program's source. The go command knows only the files that
-// a running test has accessed, not those of a program that it has built.
-var statSources = sync.OnceValue(func() error {
-	source, err := root()
-	if err != nil {
-		return err
-	}
-	return filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case entry.IsDir() && path != source && (entry.Name() == "bin" || entry.Name() == "testdata" || entry.Name()[0] == '.'):
-			return fs.SkipDir
-		case !entry.IsDir() && !strings.HasSuffix(path, "_test.go"):
-			_, err = os.Stat(path)
-		}
-		return err
-	})
-})
-
 // build builds the program of a source directory into the cache, unless it is up to date there.
 func build(source, name string) (string, error) {
 	return buildPackage(source, "./cmd/kvorum", name, "kvorum")
 }
 
-// builds has a function for each program that this process has asked for. It builds the program once, because the go command
-// needs a second of processor time even to find it up to date.
+// builds has a function for each program that this process has asked for, which updates it once.
 var builds sync.Map
 
 // buildPackage builds a main package into a file of the cache directory with a name.
@@ -105,6 +82,9 @@ func buildPackage(source, path, name, file string) (string, error) {
 }
 
 // update runs the go command for buildPackage. Other processes wait meanwhile.
+//
+// The go command needs over a second of processor time even to find a program up to date, and most packages of tests ask for
+// several. So it runs only if the inputs differ from those that a file beside the program records.
 func update(source, path, name, file string) (string, error) {
 	dir := cacheDir(filepath.Join("bin", name))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -123,10 +103,17 @@ func update(source, path, name, file string) (string, error) {
 	}
 
 	// Without debug information, the program is linked faster.
-	binary := filepath.Join(dir, file)
+	binary, record := filepath.Join(dir, file), filepath.Join(dir, file+".inputs")
 	cmd := Go(context.Background(), source, "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, path)
+	inputs, err := digestInputs(cmd)
+	if err != nil {
+		return "", err
+	}
+	if recorded, _ := os.ReadFile(record); string(recorded) == inputs+identify(binary) { // a missing record differs too
+		return binary, nil
+	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%v: %w\n%s", cmd, err, out)
 	}
-	return binary, nil
+	return binary, os.WriteFile(record, []byte(inputs+identify(binary)), 0o644)
 }

@@ -1,0 +1,64 @@
+package program
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+)
+
+// statSources makes a test's cached result depend on the program's source. The go command knows only the files that
+// a running test has accessed, not those of a program that it has built.
+var statSources = sync.OnceValue(func() error {
+	source, err := root()
+	if err != nil {
+		return err
+	}
+	return listSources(io.Discard, source)
+})
+
+// digestInputs returns a hash of what determines the result of a command from Go: its arguments, the version and the settings
+// of Go, and the files in its directory.
+func digestInputs(build *exec.Cmd) (string, error) {
+	env := Go(context.Background(), build.Dir, "env", "GOVERSION", "GOFLAGS", "GOEXPERIMENT", "GOOS", "GOARCH")
+	var problems strings.Builder
+	hash := sha256.New()
+	env.Stdout, env.Stderr = hash, &problems
+	if err := env.Run(); err != nil {
+		return "", fmt.Errorf("%v: %w\n%s", env, err, &problems)
+	}
+	fmt.Fprintln(hash, build.Args)
+	err := listSources(hash, build.Dir)
+	return fmt.Sprintf("%x\n", hash.Sum(nil)), err
+}
+
+// listSources identifies each file of a source directory that may be part of a program.
+func listSources(w io.Writer, source string) error {
+	source += string(filepath.Separator) // so that the walk enters a symbolic link
+	return filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && path != source && (entry.Name() == "bin" || entry.Name() == "testdata" || entry.Name()[0] == '.'):
+			return fs.SkipDir
+		case !entry.IsDir() && !strings.HasSuffix(path, "_test.go"):
+			_, err = io.WriteString(w, identify(path))
+		}
+		return err
+	})
+}
+
+// identify returns a line that changes when a file is written, created or deleted.
+func identify(path string) string {
+	info, err := os.Stat(path)
+	if err != nil {
+		return fmt.Sprintln(err)
+	}
+	return fmt.Sprintln(path, info.Size(), info.ModTime().UnixNano())
+}
