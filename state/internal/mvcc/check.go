@@ -20,12 +20,14 @@ func (s *Store) check() {
 		must(head.main <= w.revision, "no version is newer than the store")
 		dirty := r.marks.Load()&markDirty != 0
 		must(dirty || (!head.deleted && !s.undo.hasPrev(head)), "records with several versions or a deletion are marked dirty")
-		for v := head; v != nil; v = s.undo.prev(v) {
-			if p, l := s.undo.prev(v), v.links(); p != nil {
+		for v := head; v != nil; {
+			p, l := s.undo.prev(v), v.links()
+			if p != nil {
 				must(p.at().compare(v.at()) < 0, "a version is newer than its predecessor")
 				must(l.jump != 0 && l.jump <= l.prev, "jumps lead to the previous version or an older one")
 			}
 			must(v.deleted == (v.meta().create == 0), "only deletions have no create revision")
+			v = p
 		}
 		return true
 	})
