@@ -22,6 +22,7 @@ mkdir "$work"/{upper,work,root}
 mount -t overlay -o "lowerdir=/,upperdir=$work/upper,workdir=$work/work" overlay "$work/root"
 
 rm -f "$work/root/etc/machine-id"
+rm -f "$work/root/var/lib/man-db/auto-update" # or each installation would index the manual pages of the whole system
 mkdir "$work/root/packages"
 cp -r "$packages/." "$scripts/operator.sh" "$work/root/packages"
 ln -sf /dev/null "$work/root/etc/systemd/system/systemd-networkd-wait-online.service" # there is no network to wait for
