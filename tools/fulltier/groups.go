@@ -22,7 +22,7 @@ func groupOf(dir string) string {
 	case "./cmd/kvorum", "./examples", "./test/clients", "./test/docs", "./test/kubernetes", "./test/locks",
 		"./test/queues", "./test/reference", "./test/releases", "./test/services":
 		return waiting
-	case "./test/sim":
+	case "./test/sim", "./test/world":
 		return computing
 	}
 	return busy
