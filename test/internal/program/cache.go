@@ -109,7 +109,8 @@ func update(source, path, name, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if recorded, _ := os.ReadFile(record); string(recorded) == inputs+identify(binary) { // a missing record differs too
+	recorded, _ := os.ReadFile(record) // a missing record differs from all inputs
+	if inputs != "" && string(recorded) == inputs+identify(binary) {
 		return binary, nil
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestUpdate_BuildsAgainAfterEachChange(t *testing.T) {
+func TestUpdate_BuildsOnlyAfterAChange(t *testing.T) {
 	t.Setenv("HOME", t.TempDir()) // the cache is below one of these
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	source, binary := filepath.Join(t.TempDir(), "link"), ""
@@ -22,7 +22,6 @@ func TestUpdate_BuildsAgainAfterEachChange(t *testing.T) {
 		want   string
 	}{
 		{"first build", func() error { return write("a.go", `package main; func main() { print("a") }`) }, "a"},
-		{"no change", func() error { return nil }, "a"},
 		{"edit of the same size", func() error { return write("a.go", `package main; func main() { print("b") }`) }, "b"},
 		{"new file", func() error { return write("c.go", `package main; func init() { print("c") }`) }, "cb"},
 		{"deleted file", func() error { return os.Remove(filepath.Join(source, "c.go")) }, "b"},
@@ -37,6 +36,10 @@ func TestUpdate_BuildsAgainAfterEachChange(t *testing.T) {
 		}
 		if out, err := exec.Command(binary).CombinedOutput(); string(out) != step.want || err != nil {
 			t.Errorf("%s: the program prints %q (%v), want %q", step.name, out, err, step.want)
+		}
+		record := identify(binary + ".inputs")
+		if _, err := update(source, ".", "example", "example"); err != nil || identify(binary+".inputs") != record {
+			t.Errorf("%s: the next update builds it again (%v)", step.name, err)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 )
@@ -23,18 +24,26 @@ var statSources = sync.OnceValue(func() error {
 	return listSources(io.Discard, source)
 })
 
-// digestInputs returns a hash of what determines the result of a command from Go: its arguments, the version and the settings
-// of Go, and the files in its directory.
+// otherInputs matches the settings of Go that add files from outside the source directory to a build.
+var otherInputs = regexp.MustCompile(`-(overlay|modfile|pgo|toolexec)=|\.work\n`)
+
+// digestInputs returns a hash of what determines the result of a go command: its arguments, the version and the settings of Go,
+// and the files in its directory. It returns "" if the result may also depend on other files.
 func digestInputs(build *exec.Cmd) (string, error) {
-	env := Go(context.Background(), build.Dir, "env", "GOVERSION", "GOFLAGS", "GOEXPERIMENT", "GOOS", "GOARCH")
+	env := Go(context.Background(), build.Dir,
+		"env", "GOVERSION", "GOFLAGS", "GOEXPERIMENT", "GOFIPS140", "GOOS", "GOARCH", "GOAMD64", "GOARM64", "GOWORK")
 	var problems strings.Builder
-	hash := sha256.New()
-	env.Stdout, env.Stderr = hash, &problems
-	if err := env.Run(); err != nil {
+	env.Stderr = &problems
+	settings, err := env.Output()
+	if err != nil {
 		return "", fmt.Errorf("%v: %w\n%s", env, err, &problems)
 	}
-	fmt.Fprintln(hash, build.Args)
-	err := listSources(hash, build.Dir)
+	if otherInputs.Match(settings) {
+		return "", nil
+	}
+	hash := sha256.New()
+	fmt.Fprintln(hash, build.Args, string(settings))
+	err = listSources(hash, build.Dir)
 	return fmt.Sprintf("%x\n", hash.Sum(nil)), err
 }
 
