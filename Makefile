@@ -30,8 +30,8 @@ PACKAGE = GOTOOLCHAIN=go$(shell cat .go-version) $(GO) run -C tools ./release -o
 RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|ctl/internal/bench|kvorumtest|archive|internal/testenv|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
 RACE_PACKAGES = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
 
-# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it. The slow package table starts
-# first, or it would run alone at the end.
+# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it. state/internal/table is slow, so it
+# starts first instead of running alone at the end.
 RACE = -race -tags process,invariants,pebblegozstd ./state/internal/table $(RACE_PACKAGES)
 
 .PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm

@@ -38,8 +38,8 @@ var browser = sync.OnceValues(func() (context.Context, error) {
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-sync", true),
 		// Despite those flags, the browser looks up its vendor's hosts when it starts.
 		chromedp.Flag("host-resolver-rules", "MAP page.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost"),
-		// For each window, the browser would render its own address bar and start a spare process. The flag replaces chromedp's,
-		// so it repeats the first two features.
+		// For each window, the browser would render its own address bar and start a spare process. This flag overrides
+		// chromedp's default, so it repeats Translate and BlinkGenPropertyTrees.
 		chromedp.Flag("disable-features", "Translate,BlinkGenPropertyTrees,"+
 			"WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,SpareRendererForSitePerProcess"))
 	if os.Geteuid() == 0 {
