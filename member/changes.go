@@ -19,7 +19,10 @@ import (
 )
 
 // changes proposes changes of the membership, and checks that the cluster can afford them.
-type changes struct{ *node }
+type changes struct {
+	*node
+	wasRemoved func() bool // reports whether the removal of this member is confirmed
+}
 
 // configure proposes a command together with the change of raft's configuration that it causes.
 func (c changes) configure(ctx context.Context, command []byte, change backend.Change) (state.Outcome, error) {
@@ -33,10 +36,21 @@ func (c changes) configure(ctx context.Context, command []byte, change backend.C
 		backend.Learner:  raftpb.ConfChangeAddLearnerNode,
 		backend.Voter:    raftpb.ConfChangeAddNode,
 	}[change.Vote]
-	return c.replica.Configure(ctx, &raftpb.ConfChangeV2{
+	out, err := c.replica.Configure(ctx, &raftpb.ConfChangeV2{
 		Changes: []*raftpb.ConfChangeSingle{{Type: kind.Enum(), NodeId: proto.Uint64(uint64(change.Member))}},
 		Context: command,
 	})
+	if err != nil && change == (backend.Change{Member: c.self(), Vote: backend.NoMember}) && c.wasRemoved() {
+		return c.ownRemoval(), nil
+	}
+	return out, err
+}
+
+// ownRemoval returns the outcome of this member's removal without applying it. The others disconnect a member when they
+// have applied its removal, so it may never learn of the commit. It then stops on their confirmation alone.
+func (c changes) ownRemoval() state.Outcome {
+	others := slices.DeleteFunc(c.view().MemberMessages(), func(m *pb.Member) bool { return m.ID == c.id })
+	return state.Outcome{Response: &pb.MemberRemoveResponse{Header: &pb.ResponseHeader{}, Members: others}}
 }
 
 // changeMember removes or promotes a member. A refusal is an error.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/peer"
@@ -21,6 +22,7 @@ type membership struct {
 	forceNew        bool            // this member removes all others
 	changed         <-chan struct{} // an apply has changed the members
 	removalReported chan struct{}   // capacity 1: another member says that this one was removed
+	removed         atomic.Bool     // the removal of this member is confirmed; set before the member stops for it
 }
 
 // awaitRemoval returns ErrRemoved when the removal of this member from the
@@ -47,6 +49,7 @@ func (ms *membership) awaitRemoval(ctx context.Context) error {
 		}
 		if removalConfirmed(ms.replica.Status(), reporters) {
 			ms.log.Warn("this member was removed from the cluster", "confirmed-by", by)
+			ms.removed.Store(true)
 			return ErrRemoved
 		}
 		if late && len(by) > warned {

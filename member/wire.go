@@ -89,10 +89,10 @@ func (m *Member) wireData() {
 func (m *Member) wireCluster() {
 	o, n := &m.o, &m.node
 	m.transport = &transport{node: n, disks: m.disks}
-	m.changes = changes{n}
 	m.membership = &membership{
 		node: n, forceNew: o.ForceNew, changed: m.applied.membersChanged, removalReported: make(chan struct{}, 1),
 	}
+	m.changes = changes{node: n, wasRemoved: m.membership.removed.Load}
 	m.autopilot = leader.NewAutopilot(o.Metrics)
 	m.autopilot.View, m.autopilot.Propose, m.autopilot.Log = n.view, n.propose, o.Log
 	m.autopilot.Set(o.Autopilot)

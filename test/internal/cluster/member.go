@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -26,6 +27,7 @@ type Member struct {
 
 	identity        harness.Member
 	runsLastRelease bool
+	mayBeRemoved    atomic.Bool
 }
 
 // Add adds a member that has not started. Without a flag such as --join, it will bootstrap a cluster of its own.
@@ -87,6 +89,9 @@ func (m *Member) BootstrapAgain() {
 	m.Flags = append(m.Flags, "--initial-cluster="+m.Name+"="+m.PeerURL, fmt.Sprint("--initial-cluster-token=again", len(m.Flags)))
 	m.Start()
 }
+
+// ExpectRemoval allows the member to stop by itself without an error, as it does after its removal.
+func (m *Member) ExpectRemoval() { m.mayBeRemoved.Store(true) }
 
 // CutOff separates the member from the others until heal is called. Clients still reach it. It requires virtual time.
 func (m *Member) CutOff() (heal func()) {

@@ -97,7 +97,11 @@ func (b *virtualTime) launchMember(m *Member) run {
 	r, logger := b.newRun(&m.Server)
 	server, err := virtual.Start(context.Background(), virtual.Options{
 		Flags: append([]string{"--unsafe-no-fsync"}, m.Flags...), Sockets: r.sockets, Logger: logger,
-		Failed: func(err error) { t.Errorf("%s has ended: %v", m.Name, err) },
+		Failed: func(err error) {
+			if err != nil || !m.mayBeRemoved.Load() {
+				t.Errorf("%s has ended: %v", m.Name, err)
+			}
+		},
 	})
 	Must(t, err)
 	r.exited, r.ready, r.halt = server.Exited(), server.AwaitReady, server.Kill
