@@ -57,7 +57,9 @@ var failoverScripts = []string{
 	`kvorum backup now b; kvorum backup list b; kvorum backup verify b; kvorum backup download b.db b`,
 	`for kind in get lease mixed put range txn watch; do kvorum bench $kind --total 1; done`,
 	`says leader kvorum status; kvorum top`,
-	`says 'Healthy\|not respond' kvorum doctor; until says 'not respond' kvorum doctor; do sleep 0.1; done`,
+	// The first verdict may precede the timeouts of the connections to the failed member, or fall between them.
+	`says 'Healthy\|m1 and m[23] are not connected\|not respond' kvorum doctor
+	until says 'not respond' kvorum doctor; do sleep 0.1; done`,
 }
 
 // lastFailoverScript would disturb the others.
