@@ -60,6 +60,15 @@ func TestReadWritten_ReadsFiles(t *testing.T) {
 		t.Helper()
 		for n := from; n < to; n++ {
 			value, found := w.files.get(rowKey(n), nil)
+			if !found { // A compaction in the background may have just replaced the file.
+				if stored, ok, err := w.ReadWritten(rowKey(n), nil); !ok || err != nil || binary.BigEndian.Uint64(stored) != n {
+					t.Fatalf("row %d with Pebble: %x, %t, %v", n, stored, ok, err)
+				}
+				wait.For(t, fmt.Sprint("the new file of row ", n), func() bool {
+					value, found = w.files.get(rowKey(n), nil)
+					return found
+				})
+			}
 			if !found || binary.BigEndian.Uint64(value) != n {
 				t.Fatalf("row %d: %x, %t", n, value, found)
 			}
