@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
@@ -56,6 +57,7 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 		runtime.WithErrorHandler(refuse),
 		runtime.WithMetadata(certificate),
 		runtime.WithMetadata(idempotencyKey),
+		runtime.WithMetadata(noHandBack),
 		runtime.WithIncomingHeaderMatcher(passesOn),
 		runtime.WithOutgoingHeaderMatcher(responseHeader),
 	)
@@ -82,6 +84,10 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 			r = r.WithContext(r.Context()) // a shallow copy
 			r.URL = &url.URL{Path: "/v3/" + rest, RawQuery: r.URL.RawQuery}
 		}
+		if isZeroTimeout(r.Header.Get(timeoutHeader)) {
+			r = r.Clone(r.Context())
+			r.Header.Del(timeoutHeader)
+		}
 		if upgrades(r) {
 			serveSocket(w, r, bodyBytesMax, services)
 			return
@@ -91,12 +97,23 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 	}), nil
 }
 
-// passesOn maps an HTTP header to gRPC metadata. Trace headers keep their names; others follow grpc-gateway's default.
+const timeoutHeader = "Grpc-Timeout"
+
+// isZeroTimeout reports whether a value of timeoutHeader is zero in some unit. To etcd that means no timeout, whereas
+// grpc-gateway would fail the call at once.
+func isZeroTimeout(value string) bool {
+	unit := strings.TrimLeft(value, "0")
+	return unit != value && len(unit) == 1 && strings.Contains("HMSmun", unit)
+}
+
+// passesOn maps an HTTP header to gRPC metadata. Trace headers keep their names. As at etcd, Grpc-Metadata-NAME becomes
+// NAME, which is how some clients send their token. A client cannot forge its address or certificate in this way, because
+// the values that the gateway adds come last.
 func passesOn(header string) (name string, passes bool) {
 	if name := strings.ToLower(header); name == "traceparent" || name == "tracestate" {
 		return name, true
 	}
-	return runtime.DefaultHeaderMatcher(header)
+	return runtime.LegacyHeaderMatcher(header)
 }
 
 // responseHeader maps gRPC metadata to an HTTP header. The result of a request ID has the same name as below /api/v1.
@@ -123,6 +140,12 @@ func idempotencyKey(_ context.Context, r *http.Request) metadata.MD {
 		return metadata.Pairs(requestid.Header, requestid.FromHTTP(id))
 	}
 	return nil
+}
+
+// noHandBack makes a member that cannot serve a request hold it, as etcd does. Clients of the gateway, such as Patroni, leave
+// a member that is silent, but take an early error as final.
+func noHandBack(context.Context, *http.Request) metadata.MD {
+	return metadata.Pairs(rpc.HandBack, "false")
 }
 
 // limited returns the error of an oversized gRPC request for an oversized body.
@@ -169,8 +192,29 @@ func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w htt
 	_, _ = w.Write(compact(refusal{Error: s.Message(), Code: uint32(s.Code()), Message: s.Message()}))
 }
 
+// streamRefusal is the field "error" in the last line of a stream that has failed. Clients of etcd up to 3.5 read the last three
+// fields.
+type streamRefusal struct {
+	Code       int32  `json:"code"`
+	Message    string `json:"message"`
+	GRPCCode   int32  `json:"grpc_code"`
+	HTTPCode   int    `json:"http_code"`
+	HTTPStatus string `json:"http_status"`
+}
+
+// statusMessage is google.rpc.Status.
+type statusMessage interface {
+	GetCode() int32
+	GetMessage() string
+}
+
+func refuseStream(s statusMessage) []byte {
+	code := runtime.HTTPStatusFromCode(codes.Code(s.GetCode()))
+	return compact(map[string]streamRefusal{"error": {s.GetCode(), s.GetMessage(), s.GetCode(), code, http.StatusText(code)}})
+}
+
 // compact encodes v without the HTML escapes of encoding/json.
-func compact(v refusal) []byte {
+func compact(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -185,6 +229,12 @@ func compact(v refusal) []byte {
 type marshaler struct{ runtime.JSONPb }
 
 func (m *marshaler) Marshal(v any) ([]byte, error) {
+	// grpc-gateway has no handler for the error of a stream that could add fields.
+	if line, ok := v.(map[string]proto.Message); ok {
+		if s, ok := line["error"].(statusMessage); ok {
+			return refuseStream(s), nil
+		}
+	}
 	loose, err := m.JSONPb.Marshal(v)
 	if err != nil {
 		return nil, err
