@@ -63,11 +63,13 @@ func (m *Member) Hub() *watch.Hub { return m.hub }
 // Status returns what this member knows of the cluster. It does not block.
 func (m *Member) Status() backend.Status {
 	s := m.replica.Status()
+	removed := m.membership.removed.Load() // read second: it is set before the replica stops and reports no leader
 	status := backend.Status{
 		Cluster:   state.ClusterID(m.o.Cluster),
 		Member:    state.MemberID(s.ID),
 		Leader:    state.MemberID(s.Leader),
-		CutOff:    s.CutOff(),
+		CutOff:    s.CutOff() || removed,
+		Removed:   removed,
 		Learner:   slices.Contains(s.Learners, s.ID),
 		Replica:   m.freshness.isReadReplica(),
 		Stale:     m.freshness.stale(),
@@ -154,7 +156,7 @@ func (m *Member) AwaitReplica(ctx context.Context) { m.freshness.awaitFirst(ctx)
 
 // Renew renews leases and returns their TTL in seconds, or 0 for those that do
 // not exist. It fails after an election timeout if this member is cut off from a quorum, so
-// that the client has time to renew them through another member.
+// that the client has time to renew them through another member; but see backend.WithPatience.
 func (m *Member) Renew(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
 	return m.expiry.renewals.call(ctx, ids)
 }

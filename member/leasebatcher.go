@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/state"
@@ -160,7 +161,7 @@ func (b *leaseBatcher) refresh(now time.Time) {
 
 	cutOff := b.cutOff != nil && b.cutOff()
 	b.calls = slices.DeleteFunc(b.calls, func(c *leaseCall) bool {
-		if cutOff && now.Sub(c.began) >= b.overdue {
+		if cutOff && now.Sub(c.began) >= b.overdue && !backend.IsPatient(c.ctx) {
 			// Not NoLeader: on that error, Go's client abandons the leases of callers that require a leader.
 			c.finish(nil, fault.TimeoutConnectionLost)
 		}

@@ -16,6 +16,7 @@ type Status struct {
 	Member  state.MemberID
 	Leader  state.MemberID // 0 if none is known
 	CutOff  bool           // it knows no leader, or leads while a quorum is silent
+	Removed bool           // the cluster has removed it, so it is about to stop; implies CutOff
 	Learner bool           // this member has no vote
 	Replica bool           // it is a read replica: a learner that serves all requests
 	Stale   bool           // it is a read replica that may be too far behind to serve

@@ -1,6 +1,9 @@
 package members
 
 import (
+	"context"
+	"fmt"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -11,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
@@ -68,6 +72,65 @@ func TestCutOffMember_HandsCallsBack(t *testing.T) {
 		if err != nil || len(r.Kvs) != 1 || r.Kvs[0].Version != puts+1 {
 			t.Errorf("each put that succeeded must be applied once, and no other: %v, %v", r, err)
 		}
+	})
+}
+
+// Patroni leaves a silent member after 3.3 s, but demotes its primary after an early error.
+func TestCutOffMember_FailsRenewalsEarlyOnlyForClientsThatMoveOn(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{Members: 3}, func(t *testing.T, c *cluster.Cluster) {
+		ctx, follower := within(t), c.Others(c.Leader())[0]
+		lease, err := c.Store().Grant(ctx, 600)
+		must(t, err)
+		u := follower.User()
+
+		// Each stream is open before the cut, so it is not handed back.
+		onStream := func(ctx context.Context, headers ...string) func() {
+			stream, err := pb.NewLeaseClient(u.Conn()).LeaseKeepAlive(metadata.AppendToOutgoingContext(ctx, headers...))
+			must(t, err)
+			renew := func() error {
+				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease.ID)}) // Recv returns the cause of an error
+				return errorOf(stream.Recv())
+			}
+			must(t, renew())
+			return func() {
+				if renew() == nil {
+					t.Errorf("a renewal with %v has succeeded", headers)
+				}
+			}
+		}
+		byGateway := func(u cluster.User) func() {
+			return func() {
+				r := u.Send("POST /v3/lease/keepalive", fmt.Sprintf(`{"ID": "%d"}`, lease.ID))
+				want := `{"code":14,"message":"etcdserver: no leader","grpc_code":14,"http_code":503,"http_status":"Service Unavailable"}`
+				if r.Status != http.StatusServiceUnavailable || r.Field("error") != want {
+					t.Errorf("the gateway has responded %d %s", r.Status, r.Body)
+				}
+			}
+		}
+		clients := []struct {
+			name  string
+			early bool
+			renew func()
+		}{
+			{"etcd's Go client", true, onStream(ctx, "client-api-version", "3.7")},
+			{"etcd's Go client, requiring a leader", true, onStream(clientv3.WithRequireLeader(ctx), "client-api-version", "3.7")},
+			{"the proxy", true, onStream(ctx, failover.PoolHeader, "true")},
+			{"another gRPC library", false, onStream(ctx)},
+			{"the gateway", false, byGateway(u)},
+			{"the gateway, with a version", false, byGateway(u.With("Grpc-Metadata-Client-Api-Version", "3.7"))},
+		}
+		defer follower.CutOff()()
+		var renewals sync.WaitGroup
+		for _, client := range clients {
+			renewals.Go(func() {
+				began := time.Now()
+				client.renew()
+				if took := time.Since(began); took < time.Second || (took < 3*time.Second) != client.early {
+					t.Errorf("%s has waited for %v", client.name, took)
+				}
+			})
+		}
+		renewals.Wait()
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -64,9 +65,18 @@ func (a *Admission) enter(ctx context.Context, learner, corrupt bool) error {
 	case s.Learner && !s.Replica && !learner:
 		return fault.LearnerUnsupported
 	case s.Leader == 0 && requiresLeader(ctx):
-		return fault.NoLeader
+		return noLeader(s)
 	}
 	return nil
+}
+
+// noLeader returns the error for a call that requires a leader, at a member that knows none. Clients take fault.NoLeader as a
+// statement about the cluster, and abandon their watches and leases. A removed member can only speak for itself.
+func noLeader(s backend.Status) *fault.Fault {
+	if s.Removed {
+		return fault.Stopped
+	}
+	return fault.NoLeader
 }
 
 // requiresLeader reports whether the client wants no response from a member that
@@ -111,7 +121,7 @@ func (a *Admission) AwaitRecovery(ctx context.Context, isDiagnostic bool) error 
 	for ; s.Recovery != nil && !(s.Isolated && isDiagnostic); s = a.backend.Status() {
 		graceIsOver := grace == nil || s.Isolated
 		if graceIsOver && s.Leader == 0 && requiresLeader(ctx) {
-			return fault.NoLeader
+			return noLeader(s)
 		}
 		select {
 		case <-s.Recovery:
@@ -138,7 +148,7 @@ func (a *Admission) leaderGrace(ctx context.Context) time.Duration {
 // one for longer than the grace holds no call.
 func (a *Admission) awaitElection(ctx context.Context) {
 	s := a.backend.Status()
-	if s.Leader != 0 || !requiresLeader(ctx) {
+	if s.Leader != 0 || s.Removed || !requiresLeader(ctx) {
 		return
 	}
 	select {

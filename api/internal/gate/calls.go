@@ -58,7 +58,7 @@ type Method struct {
 	started, received, sent *metric.Counter
 	handled                 [codes.Unauthenticated + 1]*metric.Counter
 	seconds                 *metric.Histogram
-	waits                   bool // the method waits for other clients, so it is never logged as slow
+	waits                   bool // the method waits for other clients, so its duration says nothing about the member
 	diagnostic              bool // it describes the member rather than its data
 	rule
 }
@@ -81,6 +81,9 @@ func (c *Calls) newMethod(service, name, kind string) *Method {
 	switch m.name {
 	case lockpb.Lock_Lock_FullMethodName, electionpb.Election_Campaign_FullMethodName, queuepb.Queues_Take_FullMethodName:
 		m.waits = true
+	}
+	if m.waits || m.name == heartbeatpb.Heartbeats_Send_FullMethodName { // heartbeats are delayed to form batches
+		m.seconds = nil // its series stays empty: etcd's alert on latency covers all unary methods
 	}
 	for code := range m.handled {
 		m.handled[code] = c.metrics.handled.With(codes.Code(code).String(), name, service, kind)
@@ -184,7 +187,9 @@ func (m *Method) End(ctx context.Context, began time.Time, err error, cost usage
 		call := messages()
 		m.calls.gate.Audit.recordCall(ctx, m, began, took, call.User, call.Request, call.Response, err)
 	}
-	err = StatusOf(err)
+	if err != nil {
+		err = StatusOf(m.calls.gate.HandBack.ifRemoved(ctx, m, func() any { return messages().Request }, err))
+	}
 	m.finish(ctx, took, err)
 	if err == nil {
 		m.sent.Inc()
@@ -307,6 +312,7 @@ func (m *Method) stream(inner grpc.StreamHandler) grpc.StreamHandler {
 		ctx = context.WithValue(ctx, notesKey{}, n)
 		err := m.serveStream(ctx, inner, srv, stream, n)
 		m.calls.gate.Audit.recordStream(ctx, n, began, err)
+		err = m.calls.gate.HandBack.ifRemoved(ctx, m, func() any { return nil }, err)
 		if m.name == pb.Lease_LeaseKeepAlive_FullMethodName && fault.Of(err) != nil { // other errors come from the client
 			m.calls.RenewalFailed(err)
 		}

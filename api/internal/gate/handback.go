@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
@@ -24,13 +25,16 @@ import (
 // the client may know members that work. So it hands the call back with fault.HandedBack, after which etcd's Go client
 // and the proxy try their next endpoint.
 //
-// That is decided before the handler runs, so nothing of the call was proposed (I11). A call that was admitted is never
+// That is decided before the handler runs, so nothing of the call was proposed (I11). A write that was admitted is never
 // handed back: those that arrive before the member notices that it is cut off still time out.
 //
 // Each hand-back uses up one of the client's attempts, and the member cannot tell whether the others have a quorum. So it
 // first holds the call, and serves it if it regains contact meanwhile. A short hold suits a client that has a working
 // member, and a long one suits a client that must outlast the outage; attempt.hold chooses from what the client has done
 // so far. Clients that do not retry are never handed a call back, and wait as they would with etcd.
+//
+// A member that the cluster has removed holds no call. It also hands back the reads and renewals that its stop interrupts, since
+// they would have finished before an orderly stop.
 
 // HandBack decides which calls are handed back.
 type HandBack struct {
@@ -82,14 +86,47 @@ func (h *HandBack) CaughtUp(ctx context.Context) bool {
 	return h.awaitContact(ctx)
 }
 
-// mayHandBack reports whether the client of a call would repeat it, and another member might serve it. A call that
-// requires a leader gets etcd's error instead.
-func (h *HandBack) mayHandBack(ctx context.Context) bool {
-	_, retries := rpc.Header(ctx, "client-api-version") // only etcd's Go client sends it
+// retries reports whether the client of a call repeats it at another member if it is handed back.
+func retries(ctx context.Context) bool {
 	if _, ok := rpc.Header(ctx, rpc.HandBack); ok {
-		retries = rpc.LastHeader(ctx, rpc.HandBack) == "true"
+		return rpc.LastHeader(ctx, rpc.HandBack) == "true"
 	}
-	return retries && !requiresLeader(ctx) && !rpc.FromPipe(ctx) && len(h.backend.View().Members()) != 1
+	_, ok := rpc.Header(ctx, "client-api-version") // only etcd's Go client sends it
+	return ok
+}
+
+// MovesOn reports whether the client of a renewal is known to turn to another member after an early error. That holds for etcd's
+// Go client, for kvorum's clients and proxy, and for /api/v1. Others may take the error as final, although they would leave a
+// silent member. The JSON gateway sends rpc.HandBack for them.
+func MovesOn(ctx context.Context) bool {
+	if rpc.FromPipe(ctx) {
+		return rpc.LastHeader(ctx, rpc.HandBack) != "false"
+	}
+	_, hasPool := rpc.Header(ctx, failover.PoolHeader)
+	return hasPool || retries(ctx)
+}
+
+// mayHandBack reports whether the client of a call would repeat it, and another member might serve it. A call that
+// requires a leader gets etcd's error instead, unless this member was removed.
+func (h *HandBack) mayHandBack(ctx context.Context) bool {
+	if !retries(ctx) || rpc.FromPipe(ctx) {
+		return false
+	}
+	return (!requiresLeader(ctx) && len(h.backend.View().Members()) != 1) || h.backend.Status().Removed
+}
+
+// ifRemoved returns fault.HandedBack for a read or renewal that the removal of this member has interrupted, and otherwise err.
+// request returns nil for a stream.
+func (h *HandBack) ifRemoved(ctx context.Context, m *Method, request func() any, err error) error {
+	if !errors.Is(err, fault.Stopped) || !h.backend.Status().Removed || !h.mayHandBack(ctx) {
+		return err
+	}
+	r := request()
+	isRead := r != nil && (m.reads || onlyReads(r)) && h.needs(ctx, m, r) != thisMember
+	if isRead || m.name == pb.Lease_LeaseKeepAlive_FullMethodName {
+		return fault.HandedBack
+	}
+	return err
 }
 
 // serveOrHandBack returns nil once the call may be admitted, or fault.HandedBack. request is nil for a stream.
@@ -112,6 +149,9 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 		}
 		return nil
 	}
+	if s.Removed {
+		return fault.HandedBack
+	}
 	o, call := h.currentOutage(), identify(ctx, m.name, request)
 	_, announced := rpc.Header(ctx, rpc.HandBack)
 	a := attempt{
@@ -124,7 +164,7 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 
 	hold, cancel := context.WithTimeout(ctx, a.hold(h.limiter.timeout))
 	defer cancel()
-	if h.await(hold, m.diagnostic, need) {
+	if h.await(hold, m.diagnostic, need) && !h.backend.Status().Removed {
 		return nil
 	}
 	if !a.stream && !a.announced {

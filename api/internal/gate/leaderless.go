@@ -78,7 +78,7 @@ func (l *leaderless) watchLeader(stop <-chan struct{}, stopped chan<- struct{}) 
 			return
 		case <-tick.C:
 		}
-		if s := l.status(); s.Leader == 0 && time.Since(s.LeaderLost) >= l.timeout {
+		if s := l.status(); s.Leader == 0 && !s.Removed && time.Since(s.LeaderLost) >= l.timeout {
 			l.endAll()
 		}
 	}

@@ -73,7 +73,7 @@ func newCallMetrics(r *metric.Registry, durations bool) callMetrics {
 		clients:  r.Counters("etcd_server_client_requests_total", "Calls by the API version that the client reports.", "type", "client_api_version"),
 	}
 	if durations {
-		m.seconds = r.Histograms("grpc_server_handling_seconds", "Duration of calls.",
+		m.seconds = r.Histograms("grpc_server_handling_seconds", "Duration of calls, except those that wait by design: locks, campaigns, takes and heartbeats.",
 			[]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}, "grpc_method", "grpc_service", "grpc_type")
 	}
 	return m

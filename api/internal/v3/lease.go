@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -115,7 +116,11 @@ func (s lease) keepAlive(stream keepAliveStream, ids []state.LeaseID) error {
 	}
 	// Read before the renewal: a later revision may be newer than the lease's end.
 	revision := s.backend.View().Revision
-	ttls, err := s.limited(stream.Context(), ids, s.backend.Renew)
+	ctx := stream.Context()
+	if !gate.MovesOn(ctx) {
+		ctx = backend.WithPatience(ctx)
+	}
+	ttls, err := s.limited(ctx, ids, s.backend.Renew)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ const (
 	answered  ending = iota // with a result, or an error that another member would return too
 	rejected                // without being executed: it was handed back, reached a learner or found no connection
 	abandoned               // by the pool, which knows a working route (F2)
-	broken                  // with its connection, or with an error of a balancer
+	broken                  // with its connection or its member, or with an error of a balancer
 	undecided               // with the member's report that it has given up, for example after an election
 )
 
@@ -72,7 +72,7 @@ func decide(f facts) action {
 	return report
 }
 
-// A pool repeats a read that fails quickly, as when its member is removed, if its caller may not. That holds for all reads of a
+// A pool repeats a read that fails quickly, as when the leader changes, if its caller may not. That holds for all reads of a
 // proxy, and elsewhere for those in leftToPool.
 const (
 	retriesMax   = 3
@@ -119,7 +119,7 @@ func endingOf(err error) ending {
 		return abandoned
 	case errors.Is(err, ErrUnavailable), errors.Is(err, ErrLearner):
 		return rejected
-	case code == codes.Canceled, code == codes.Internal && isReset(err):
+	case code == codes.Canceled, code == codes.Internal && isReset(err), isFault(err, fault.Stopped):
 		return broken
 	case code != codes.Unavailable, isFault(err, fault.NoLeader, fault.AttemptTooOld):
 		return answered

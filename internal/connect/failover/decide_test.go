@@ -53,6 +53,7 @@ func TestEndingOf(t *testing.T) {
 		statusOf(fault.HandedBack):    rejected,
 		ErrLearner:                    rejected,
 		ErrAbandoned:                  abandoned,
+		rpctypes.ErrGRPCStopped:       broken,
 		rpctypes.ErrGRPCTimeout:       undecided,
 		rpctypes.ErrGRPCLeaderChanged: undecided,
 		status.Error(codes.Internal, "grpc: failed to unmarshal"):                                       answered,

@@ -18,12 +18,18 @@ import (
 	"github.com/kvorum/kvorum/rpc"
 )
 
+// PoolHeader marks a stream of renewals whose client fails over. A member that is cut off ends such a stream early.
+const PoolHeader = "kvorum-fails-over"
+
 // newStream opens a stream, which follows the rule of its method.
 func (p *Pool) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	_ = p.awaitCluster(ctx, conn, false) // only writes fail
-	if rules[method] == restartsList {
+	switch rules[method] {
+	case renews:
+		ctx = metadata.AppendToOutgoingContext(ctx, PoolHeader, "true")
+	case restartsList:
 		// The pool leaves a starting member on its own. Without the header, that member would end the connection; see rpc.Divert.
 		ctx = metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false")
 	}
@@ -130,7 +136,7 @@ func (s *stream) RecvMsg(m any) error {
 				err = ErrAbandoned // it restarts even without another endpoint
 			}
 		}
-		if isFault(err, fault.NoLeader) && s.call.background {
+		if (isFault(err, fault.NoLeader) && s.call.background) || (s.rule == renews && isFault(err, fault.HandedBack, fault.Stopped)) {
 			s.leaveLeaderless()
 		}
 		if s.resumes() && errors.Is(err, ErrLearner) && s.leaveLearner() {
@@ -202,8 +208,8 @@ func (s *stream) restart(cause error) error {
 	return s.CloseSend()
 }
 
-// leaveLeaderless makes later calls avoid the endpoint of a stream that has ended for lack of a leader. The member may end it
-// before a probe is due.
+// leaveLeaderless makes later calls avoid the endpoint of a stream that has ended because its member has no leader or was
+// removed. The member may end it before a probe is due.
 func (s *stream) leaveLeaderless() {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
