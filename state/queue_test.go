@@ -13,6 +13,26 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
+// Logs contain these bytes, and members of different versions exchange them. They are part of format 11, so never update them.
+func TestQueue_CommandsNeverChangeTheirEncoding(t *testing.T) {
+	job := &queuepb.Job{Body: []byte("b"), Delay: 12, Attempts: 13, LengthMax: 14, Key: []byte("k"), KeyTtl: 16}
+	claimant := &queuepb.Claimant{Name: []byte("w"), Seconds: 12, Random: 13, Lease: 14}
+	for want, command := range map[string]state.Command{
+		"\x1c\x00\x00" + "\x0a\x01q" + "\x12\x0e\x0a\x01b\x10\x0c\x18\x0d\x20\x0e\x2a\x01k\x30\x10" + "\x18\x03\x20\x04\x28\x05\x30\x06\x38\x01": {
+			Kind:    queueplan.EnqueueKind,
+			Request: &queuepb.EnqueueCommand{Prefix: []byte("q"), Job: job, Time: 3, Due: 4, DelayLease: 5, KeyLease: 6, OnlyKnown: true},
+		},
+		"\x1d\x00\x00" + "\x0a\x01q\x10\x02" + "\x1a\x09\x0a\x01w\x10\x0c\x18\x0d\x20\x0e": {
+			Kind:    queueplan.ClaimKind,
+			Request: &queuepb.ClaimCommand{Prefix: []byte("q"), Time: 2, Claimants: []*queuepb.Claimant{claimant}},
+		},
+	} {
+		if got, err := command.Append(nil); err != nil || string(got) != want {
+			t.Errorf("%T is encoded as %q (%v), want %q", command.Request, got, err, want)
+		}
+	}
+}
+
 // The script "queue" pins single commands. This test pins the searches of a long queue, which also decide how many jobs a command buries.
 // Its result is part of format 11, so never update it.
 func TestQueue_PlansOfALongQueueNeverChange(t *testing.T) {

@@ -27,7 +27,7 @@ import (
 type release struct {
 	commit string
 	format uint32 // the newest format that it supports
-	always bool   // the full tier builds the last two releases and the last with an earlier format; a campaign builds all
+	always bool   // the full tier builds the last two releases and the last with a format before theirs; a campaign builds all
 }
 
 var releases = []release{
@@ -47,8 +47,9 @@ var releases = []release{
 	{"57b1032cb7be552c65c65bdfb4371f90a18f4a6c", 10, false},
 	{"659834e07408f63a7d54532bd365d0e87216e375", 10, false},
 	{"b4cde306013c99f4ca29cc6048eb2b61255bb0a3", 10, false},
-	{"ac898e1e0ae9c0ff751eda83b3ae2e77133ad551", 10, true},
+	{"ac898e1e0ae9c0ff751eda83b3ae2e77133ad551", 10, false},
 	{"c899a815ed7fdd37ef327a0d2fd86f2f71d37326", 10, true},
+	{"b0d7805b19b6d64f239646ae8ecc89ac62f87526", 11, true},
 }
 
 // program returns the server of the release.

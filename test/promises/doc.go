@@ -11,12 +11,13 @@
 //     reference is exactly what its release produces, so editing a reference never hides a break. The full tier skips
 //     each probe whose code, scripts and reference are unchanged since it was recorded.
 //
-// Four more tests need the source of releases:
+// Five more tests need the source of releases:
 //
 //   - TestFunctions compares the decoder of Follow, the plan of apply, the readers of files and the resolution of settings with
 //     the last release, on generated input. A rejection counts as a result. testdata/differences.txt lists each difference.
 //   - TestClients runs the program in testdata/programs of each release on two machines, one of which has rebuilt it.
-//   - TestMessages sends the gRPC messages that kvorum adds to etcd's, as bytes, to their release and to this source.
+//   - TestLibraries requires the public names and parameters of the libraries for Python, Node and Java in each release.
+//   - TestMessages sends the messages that kvorum adds to etcd's, as bytes, to their release and to this source.
 //   - TestChangelog_ExcusesNoBreak rejects a new line under "From VERSION" in the changelog, unless it has an exception, or
 //     testdata/decided.txt gives the reason for which the maintainers have decided the change.
 //

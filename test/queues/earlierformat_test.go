@@ -10,11 +10,22 @@ import (
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
+// earlierFormat is a cluster whose last member keeps it at format 10.
+var earlierFormat = cluster.Options{Members: 3, LastRelease: 1, Release: "0.9.0"}
+
+func TestQueues_WorkInAnEarlierFormat(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	o := earlierFormat
+	o.LastRelease = 2 // as during an upgrade
+	testQueues(t, cluster.Start(t, o))
+}
+
 // Below format 11, only the history shows whether an earlier attempt has added a job whose key has expired.
 func TestEnqueue_InAnEarlierFormatRejectsALateAttemptAfterACompaction(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	u := cluster.Start(t, cluster.Options{Members: 3, LastRelease: 1}).Members[0].User()
+	u := cluster.Start(t, earlierFormat).Members[0].User()
 	const request = "POST queues/mail?id=added&id_ttl=1"
 	keyed := u.With("Idempotency-Key", "first")
 	keyed.Want(request, "", 201, `{"id":1,`)
@@ -29,7 +40,7 @@ func TestEnqueue_InAnEarlierFormatRejectsALateAttemptAfterACompaction(t *testing
 func TestEnqueue_InAnEarlierFormatWritesTheMarkerOfAllVersions(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	c := cluster.Start(t, cluster.Options{Members: 3, LastRelease: 1})
+	c := cluster.Start(t, earlierFormat)
 	u, earlier := c.Members[0].User(), c.Members[2].User()
 	u.With("Idempotency-Key", "job").Want("POST queues/mail", "text", 201, `{"id":1,`)
 	u.Want("GET kv?key=/kvorum/queues/mail/ids/", "", 200, "38ad6b9415686b36285222bd9643f28e")

@@ -26,6 +26,7 @@ var Releases = []Release{
 	{"0.7.0", "b4cde306013c99f4ca29cc6048eb2b61255bb0a3"},
 	{"0.8.0", "ac898e1e0ae9c0ff751eda83b3ae2e77133ad551"},
 	{"0.9.0", "c899a815ed7fdd37ef327a0d2fd86f2f71d37326"},
+	{"0.10.0", "b0d7805b19b6d64f239646ae8ecc89ac62f87526"},
 }
 
 // Last returns the latest release.

@@ -58,4 +58,5 @@ if [ "$VERSION" = 0.8.0 ]; then # a member dies after its log has recorded a sna
 	rm -r "$samples/sender"
 fi
 if [ "$VERSION" = 0.9.0 ]; then . "$TESTDATA/samples/make-machine.sh"; fi
+if [ "$VERSION" = 0.10.0 ]; then . "$TESTDATA/samples/make-queue.sh"; fi
 pack_samples "$VERSION"

@@ -1,0 +1,2 @@
+version=0.10.0
+. "$TESTDATA/samples/read-records.sh"
