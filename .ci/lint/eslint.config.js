@@ -7,7 +7,7 @@ import exempt from './exempt.json' with { type: 'json' };
 export default [
   { ignores: [...exempt, 'console/dist/', 'console/src/vendor/'] },
   {
-    files: ['**/*.{js,jsx,mjs}'],
+    files: ['**/*.{js,jsx,mjs,cjs}'],
     languageOptions: { globals: globals.browser, parserOptions: { ecmaFeatures: { jsx: true } } },
     plugins: { react },
     settings: { react: { pragma: 'h', fragment: 'Fragment' } },
@@ -32,4 +32,5 @@ export default [
     },
   },
   { files: ['**/*.test.*', 'clients/**', 'examples/**', 'test/**', '.ci/**'], languageOptions: { globals: globals.node } },
+  { files: ['clients/node/**/*.js', '**/*.cjs'], languageOptions: { sourceType: 'commonjs' }, rules: { strict: ['error', 'global'] } },
 ];

@@ -7,8 +7,31 @@ export type Data = string | Uint8Array;
 /** The parameters of a request. An array repeats its parameter, and `undefined` omits it. */
 export type Query = Record<string, string | number | boolean | readonly string[] | undefined>;
 
-/** Throws a {@link LostError} when the work under a lock or claim must stop. Call it at least every 2 s. */
+/** Throws a {@link LostError} when the work under a lock or claim must stop. Call it every 2 s, or every fifth of a shorter TTL. */
 export type Check = () => void;
+
+/** The {@link Check} of a job. */
+export interface Claim {
+  (): void;
+  /** The number of the job. */
+  readonly id: number;
+  /** Counts from 1. */
+  readonly attempt: number;
+}
+
+/** A value, and the revision of its last change. */
+export interface Entry<T = string> {
+  readonly value: T;
+  readonly revision: number;
+}
+
+/** Receives the failures of background work. */
+export interface Logger {
+  /** Receives outages, and the failures of callbacks with their stack traces. */
+  warn(message: string): void;
+  /** Receives the server's rejections, such as a missing grant. Default: `warn`. */
+  error?(message: string): void;
+}
 
 /**
  * Puts a version of a folder into use. `keys` has the values by their keys without the prefix, and `binary` has the
@@ -19,8 +42,12 @@ export type Apply = (keys: Record<string, string>, binary: Record<string, Buffer
 export interface ClientOptions {
   /** The CA certificates for an `https` URL, in PEM format. Default: those of Node, and `NODE_EXTRA_CA_CERTS`. */
   ca?: string | Buffer;
-  /** Receives the failures of background work. Default: `console`. */
-  logger?: { warn(message: string): void };
+  /** A client certificate, in PEM format. It requires `key`. */
+  cert?: string | Buffer;
+  /** The private key of `cert`, in PEM format. */
+  key?: string | Buffer;
+  /** Default: `console`. */
+  logger?: Logger;
 }
 
 export interface Abortable {
@@ -34,7 +61,15 @@ export interface CallOptions extends Abortable {
   retryFor?: number;
 }
 
-export interface PutOptions extends Abortable {
+export interface WriteOptions extends Abortable {
+  /**
+   * The revision that the key must have, or 0 if it must not exist. Otherwise the write is rejected with a
+   * {@link ConflictError}, or with a plain {@link RejectedError} if it also has a fence. An explicit `undefined` is an error.
+   */
+  ifRevision?: number;
+}
+
+export interface PutOptions extends WriteOptions {
   /** The seconds after which the key expires, unless it is written again. */
   ttl?: number;
   /** The fence of a lock. If that is no longer held, the write is rejected with status 412. It excludes `ttl`. */
@@ -50,6 +85,28 @@ export interface EnqueueOptions extends Abortable {
   id?: string;
 }
 
+export interface LockOptions extends Abortable {
+  /** The whole seconds, from 2 to 86400, after which the lock of a lost holder expires. Default: 10. */
+  ttl?: number;
+  /** The seconds after which the call rejects with a {@link BusyError}. It may be 0. Default: unlimited. */
+  wait?: number;
+}
+
+export interface WorkOptions {
+  /** The whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again. Default: 10. */
+  ttl?: number;
+}
+
+export interface FollowOptions {
+  /** The tags by which a stage of a rollout can select the machine. */
+  tags?: readonly string[];
+}
+
+export interface RegisterOptions {
+  /** The tags of the instance. */
+  tags?: readonly string[];
+}
+
 /** A successful response. */
 export interface Response {
   readonly body: Buffer;
@@ -63,6 +120,9 @@ export interface Response {
  *
  * Requests are repeated for 30 s while the cluster is unavailable, and then reject with an {@link UnavailableError}.
  * Other failures are a {@link RejectedError}. The event loop sends all renewals, so the application must not block it.
+ *
+ * The promise of a callback is awaited, and a generator is refused. Invalid arguments of `follow`, `register`, `lock` and `work`
+ * are a `TypeError` or `RangeError` of the call. Background work repeats a request that the server rejects, and logs an error.
  */
 export class Client implements AsyncDisposable {
   /**
@@ -82,11 +142,16 @@ export class Client implements AsyncDisposable {
   /** Returns the bytes of a key, or `undefined` if it does not exist. */
   get(key: string, options: Abortable & { binary: true }): Promise<Buffer | undefined>;
 
+  /** Returns the text of a key with its revision, for a compare-and-swap, or `undefined` if it does not exist. */
+  entry(key: string, options?: Abortable & { binary?: false }): Promise<Entry | undefined>;
+  /** Returns the bytes of a key with its revision, or `undefined` if it does not exist. */
+  entry(key: string, options: Abortable & { binary: true }): Promise<Entry<Buffer> | undefined>;
+
   /** Writes a key, and returns the revision. */
   put(key: string, value: Data, options?: PutOptions): Promise<number>;
 
   /** Deletes a key, and returns whether it existed. */
-  delete(key: string, options?: Abortable): Promise<boolean>;
+  delete(key: string, options?: WriteOptions): Promise<boolean>;
 
   /** Adds a job, and returns its number. */
   enqueue(queue: string, job: Data, options?: EnqueueOptions): Promise<number>;
@@ -95,19 +160,22 @@ export class Client implements AsyncDisposable {
    * Passes each version of a folder to `apply` until {@link close}, and takes part in its rollouts. Resolves once a
    * version is in use.
    *
-   * Both functions may be asynchronous, and together must take less than 5 s. An error from either reports a failure,
-   * which ends a rollout.
+   * Both functions may be asynchronous, and together must take less than 5 s. An error from either, or `false` from
+   * `health`, reports a failure, which ends a rollout.
    *
    * @param prefix The folder, which ends with a slash.
-   * @param machine The name of this process in reports. No other process may use it.
-   * @param cache A file of this process, from which it starts during an outage.
+   * @param machine The name in reports. The processes of one host may share it, and then appear as one machine.
+   * @param cache A file from which the process starts during an outage. Those processes may share it too.
    * @param health Runs after each change, which may be before `follow` resolves. It then runs every second while the
    *   change is a candidate, or until it passes.
    */
-  follow(prefix: string, machine: string, cache: string, apply: Apply, health?: () => unknown): Promise<void>;
+  follow(prefix: string, machine: string, cache: string, apply: Apply, health?: () => unknown, options?: FollowOptions): Promise<void>;
 
-  /** Keeps an instance with the address `HOST:PORT` registered until {@link close}. */
-  register(service: string, instance: string, addr: string): void;
+  /**
+   * Keeps an instance with the address `HOST:PORT` registered until {@link close}. If several processes of one host register it,
+   * the last one withdraws it.
+   */
+  register(service: string, instance: string, addr: string, options?: RegisterOptions): void;
 
   /**
    * Returns the addresses of a service's healthy instances, or the last known ones during an outage.
@@ -122,15 +190,15 @@ export class Client implements AsyncDisposable {
    *
    * The signal and {@link close} end the wait. Afterwards they make `check` throw.
    */
-  lock<T>(name: string, action: (fence: string, check: Check) => T | Promise<T>, options?: Abortable): Promise<T>;
+  lock<T>(name: string, action: (fence: string, check: Check) => T | Promise<T>, options?: LockOptions): Promise<T>;
 
   /**
    * Passes one job at a time to `handle` until {@link close}. The job is acknowledged when `handle` resolves. After an
-   * error, the job is retried and the worker continues.
+   * error, the job is retried and the worker continues. It pauses between jobs while they keep failing and other workers succeed.
    */
-  work(queue: string, handle: (job: string, check: Check) => unknown, options?: { binary?: false }): void;
+  work(queue: string, handle: (job: string, check: Claim) => unknown, options?: WorkOptions & { binary?: false }): void;
   /** Passes the bytes of each job. */
-  work(queue: string, handle: (job: Buffer, check: Check) => unknown, options: { binary: true }): void;
+  work(queue: string, handle: (job: Buffer, check: Claim) => unknown, options: WorkOptions & { binary: true }): void;
 
   /**
    * Interrupts jobs, and withdraws registrations and reports. It waits up to 10 s for that.
@@ -160,6 +228,16 @@ export class UnavailableError extends KvorumError {
 /** The server rejected a request, for example for a missing permission. The client does not repeat it. */
 export class RejectedError extends KvorumError {
   readonly name: 'RejectedError';
+}
+
+/** Others have held a lock for the whole wait. */
+export class BusyError extends RejectedError {
+  readonly status: 409;
+}
+
+/** A key does not have the revision of `ifRevision`. */
+export class ConflictError extends RejectedError {
+  readonly status: 412;
 }
 
 /** The work under a lock or claim must stop, because it may expire, has ended, or the client is closing. */

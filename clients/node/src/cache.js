@@ -1,23 +1,25 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { rename, writeFile } from 'node:fs/promises';
-import { resolve } from 'node:path';
+'use strict';
+
+const { crypto, fs, paths } = require('./builtins.js');
 
 /**
  * A file with the last configuration that worked. Asynchronous file operations use libuv's thread pool, which the
  * application may occupy, so no poll waits for one.
  */
-export class Cache {
+class Cache {
   #path;
+  #temporary; // unique, because several processes may share the file
   #saving = Promise.resolve();
 
   /** @param {string} path */
   constructor(path) {
-    this.#path = resolve(path);
+    this.#path = paths.resolve(path);
+    this.#temporary = `${this.#path}.${crypto.randomUUID()}.new`;
   }
 
   /** @returns {unknown} undefined if there is no file */
   load() {
-    return existsSync(this.#path) ? JSON.parse(readFileSync(this.#path, 'utf8')) : undefined;
+    return fs.existsSync(this.#path) ? JSON.parse(fs.readFileSync(this.#path, 'utf8')) : undefined;
   }
 
   /**
@@ -26,8 +28,13 @@ export class Cache {
    */
   save(content) {
     const saved = this.#saving.then(async () => {
-      await writeFile(`${this.#path}.new`, JSON.stringify(content), { mode: 0o600, flush: true });
-      await rename(`${this.#path}.new`, this.#path);
+      try {
+        await fs.promises.writeFile(this.#temporary, JSON.stringify(content), { mode: 0o600, flush: true });
+        await fs.promises.rename(this.#temporary, this.#path);
+      } catch (error) {
+        await fs.promises.unlink(this.#temporary).catch(() => {}); // it may not exist
+        throw error;
+      }
     });
     this.#saving = saved.catch(() => {});
     return saved;
@@ -38,3 +45,5 @@ export class Cache {
     return this.#saving;
   }
 }
+
+module.exports = { Cache };

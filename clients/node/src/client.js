@@ -1,19 +1,24 @@
+'use strict';
+
 /** @import * as api from '../index.js' */
-import { randomUUID } from 'node:crypto';
-import { RejectedError } from './errors.js';
-import { Follower } from './follower.js';
-import { withLock } from './lock.js';
-import { Resolver } from './resolver.js';
-import { Tasks } from './tasks.js';
-import { BRIEF_RETRY, RETRY, TTL } from './timing.js';
-import { Transport, checkData, pathOf } from './transport.js';
-import { Worker } from './worker.js';
+const { checkAddress, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, instanceTags, machineTags } = require('./arguments.js');
+const { crypto } = require('./builtins.js');
+const { awaited } = require('./callback.js');
+const { ConflictError, RejectedError } = require('./errors.js');
+const { Follower } = require('./follower.js');
+const { withLock } = require('./lock.js');
+const { Participant } = require('./process.js');
+const { Resolver } = require('./resolver.js');
+const { Tasks } = require('./tasks.js');
+const { BRIEF_RETRY, RETRY, TTL } = require('./timing.js');
+const { Transport, checkData, pathOf } = require('./transport.js');
+const { Worker } = require('./worker.js');
 
 /**
  * ../index.d.ts documents the methods.
  * @implements {api.Client}
  */
-export class Client {
+class Client {
   #tasks;
   #transport;
   #resolver;
@@ -23,9 +28,9 @@ export class Client {
    * @param {string} [user]
    * @param {api.ClientOptions} [options]
    */
-  constructor(url, user, { ca, logger = console } = {}) {
+  constructor(url, user, { ca, cert, key, logger = console } = {}) {
     this.#tasks = new Tasks(logger);
-    this.#transport = new Transport(url, user, ca, this.#tasks.closing);
+    this.#transport = new Transport(url, user, { ca, cert, key }, this.#tasks.closing);
     this.#resolver = new Resolver(this.#transport, this.#tasks);
   }
 
@@ -39,10 +44,19 @@ export class Client {
    * @param {api.Abortable & {binary?: boolean}} [options]
    * @returns {Promise<any>} its type depends on binary
    */
-  async get(key, { binary, signal } = {}) {
+  async get(key, options) {
+    return (await this.entry(key, options))?.value;
+  }
+
+  /**
+   * @param {string} key
+   * @param {api.Abortable & {binary?: boolean}} [options]
+   * @returns {Promise<api.Entry<any> | undefined>} the type of its value depends on binary
+   */
+  async entry(key, { binary, signal } = {}) {
     try {
       const response = await this.call('GET', 'kv', { key }, { signal });
-      return binary ? response.body : response.text;
+      return { value: binary ? response.body : response.text, revision: Number(response.headers.get('Kvorum-Revision')) };
     } catch (error) {
       // Without details, the server has no such route.
       if (error instanceof RejectedError && error.status === 404 && error.details.error) return undefined;
@@ -51,37 +65,64 @@ export class Client {
   }
 
   /** @type {api.Client['put']} */
-  async put(key, value, { ttl, fence, signal } = {}) {
+  async put(key, value, options = {}) {
     checkData(value);
-    const { text } = await this.call('PUT', fence === undefined ? 'kv' : 'fenced', { key, ttl, fence }, { body: value, signal });
-    return JSON.parse(text).revision;
+    return (await this.#write('PUT', { key, ttl: options.ttl, fence: options.fence }, options, value)).revision;
   }
 
   /** @type {api.Client['delete']} */
-  async delete(key, { signal } = {}) {
-    const { text } = await this.call('DELETE', 'kv', { key }, { signal });
-    return JSON.parse(text).deleted;
+  async delete(key, options = {}) {
+    return (await this.#write('DELETE', { key }, options)).deleted;
+  }
+
+  /**
+   * @param {string} method
+   * @param {api.Query} query
+   * @param {api.WriteOptions} options
+   * @param {api.Data} [body]
+   */
+  async #write(method, query, options, body) {
+    const { signal } = options;
+    const isFenced = query.fence !== undefined;
+    const path = isFenced ? 'fenced' : 'kv';
+    const headers = conditionOf(options);
+    try {
+      return JSON.parse((await this.#transport.send(method, path, query, { body, headers, signal })).text);
+    } catch (error) {
+      // With a fence, the lock may be lost. A loop that retries after a conflict would then never end.
+      throw error instanceof RejectedError && error.status === 412 && !isFenced ? new ConflictError(error.message, error) : error;
+    }
   }
 
   /** @type {api.Client['enqueue']} */
   async enqueue(queue, job, { delay, attempts, id, signal } = {}) {
     checkData(job);
     // Unlike the idempotency key, an ID also recognizes a repetition after a cutover.
-    const identity = id === undefined ? { id: randomUUID(), id_ttl: RETRY + 60 } : { id };
+    const identity = id === undefined ? { id: crypto.randomUUID(), id_ttl: RETRY + 60 } : { id };
     const { text } = await this.call('POST', pathOf('queues', queue), { delay, attempts, ...identity }, { body: job, signal });
     return JSON.parse(text).id;
   }
 
   /** @type {api.Client['follow']} */
-  follow(prefix, machine, cache, apply, health = () => {}) {
-    return new Follower(this.#transport, this.#tasks, { prefix, machine, cache, apply, health }).start();
+  async follow(prefix, machine, cache, apply, health = () => {}, options = {}) {
+    checkFolder(prefix);
+    checkMachine(machine);
+    const callbacks = { apply: awaited('apply', apply), health: awaited('health', health) };
+    await new Follower(this.#transport, this.#tasks, { prefix, machine, tags: machineTags(options), cache, ...callbacks }).start();
   }
 
   /** @type {api.Client['register']} */
-  register(service, instance, addr) {
+  register(service, instance, addr, options) {
+    checkLabel('service', service);
+    checkLabel('instance', instance);
+    checkAddress(addr);
+    const query = { addr, ttl: TTL, tag: instanceTags(options) };
     const path = pathOf('services', service, instance);
-    const heartbeat = () => this.#transport.send('PUT', path, { addr, ttl: TTL }, { retryFor: BRIEF_RETRY });
-    const last = () => this.#transport.sendFinal('DELETE', path);
+    const participant = new Participant();
+    const heartbeat = async () => {
+      participant.remember(await this.#transport.send('PUT', path, query, { headers: participant.headers(), retryFor: BRIEF_RETRY }));
+    };
+    const last = () => this.#transport.sendFinal('DELETE', path, {}, { headers: participant.headers() });
     this.#tasks.repeat(`the registration of ${path}`, heartbeat, { interval: TTL / 3, last });
   }
 
@@ -91,17 +132,20 @@ export class Client {
   }
 
   /** @type {api.Client['lock']} */
-  lock(name, action, { signal } = {}) {
-    return withLock(this.#transport, this.#tasks.closing, name, action, signal);
+  async lock(name, action, options = {}) {
+    return withLock(this.#transport, this.#tasks.closing, name, awaited('the action of a lock', action), options);
   }
 
   /**
    * @param {string} queue
-   * @param {(job: any, check: api.Check) => unknown} handle the type of job depends on binary
-   * @param {{binary?: boolean}} [options]
+   * @param {(job: any, check: api.Claim) => unknown} handle the type of job depends on binary
+   * @param {api.WorkOptions & {binary?: boolean}} [options]
    */
-  work(queue, handle, { binary } = {}) {
-    new Worker(this.#transport, this.#tasks, queue, (job, check) => handle(binary ? job : job.toString(), check)).start();
+  work(queue, handle, { binary, ttl = TTL } = {}) {
+    checkQueue(queue);
+    checkTTL(ttl);
+    const run = awaited('the handler', handle);
+    new Worker(this.#transport, this.#tasks, queue, ttl, (job, check) => run(binary ? job : job.toString(), check)).start();
   }
 
   async close() {
@@ -113,3 +157,20 @@ export class Client {
     return this.close();
   }
 }
+
+/**
+ * Returns the headers of a compare-and-swap. An undefined revision is an error, because it usually comes from a missing entry,
+ * and would make the write unconditional.
+ * @param {api.WriteOptions} options
+ * @returns {Record<string, string>}
+ */
+function conditionOf(options) {
+  if (!('ifRevision' in Object(options))) return {};
+  const revision = options.ifRevision ?? NaN;
+  if (!Number.isSafeInteger(revision) || revision < 0) {
+    throw new TypeError('ifRevision must be the revision of an entry, or 0 for a key that does not exist');
+  }
+  return revision === 0 ? { 'If-None-Match': '*' } : { 'If-Match': `"${revision}"` };
+}
+
+module.exports = { Client };

@@ -1,7 +1,8 @@
-import http from 'node:http';
-import https from 'node:https';
-import { buffer } from 'node:stream/consumers';
-import { cachingLookup } from './lookup.js';
+'use strict';
+
+/** @import { IncomingHttpHeaders } from 'node:http' */
+const { http, https, streams, tls } = require('./builtins.js');
+const { cachingLookup } = require('./lookup.js');
 
 /**
  * @typedef {object} Attempt
@@ -13,25 +14,33 @@ import { cachingLookup } from './lookup.js';
  * @property {boolean} ref whether the request keeps the process running
  */
 
+/** @typedef {Pick<import('../index.js').ClientOptions, 'ca' | 'cert' | 'key'>} Credentials */
+
 /** The connections to one server. */
-export class Connections {
+class Connections {
   #protocol;
   #agent;
 
   /**
    * @param {URL} url
-   * @param {string | Buffer} [ca]
+   * @param {Credentials} credentials
    */
-  constructor(url, ca) {
+  constructor(url, { ca, cert, key }) {
+    if (!cert !== !key) throw new TypeError('a client certificate needs both of the options cert and key');
+    try {
+      if (cert) tls.createSecureContext({ cert, key });
+    } catch (cause) {
+      throw new TypeError(`cert and key must be the contents of matching PEM files, not their names: ${cause.message}`, { cause });
+    }
     this.#protocol = url.protocol === 'https:' ? https : http;
-    this.#agent = new this.#protocol.Agent({ keepAlive: true, maxFreeSockets: 16, lookup: cachingLookup(), ca });
+    this.#agent = new this.#protocol.Agent({ keepAlive: true, maxFreeSockets: 16, lookup: cachingLookup(), ca, cert, key });
   }
 
   /**
    * Sends a request once. It throws if the arguments are invalid, and rejects if there is no complete response.
    * @param {URL} url
    * @param {Attempt} attempt
-   * @returns {Promise<{status: number, headers: http.IncomingHttpHeaders, body: Buffer}>}
+   * @returns {Promise<{status: number, headers: IncomingHttpHeaders, body: Buffer}>}
    */
   exchange(url, { method, headers, body, timeout, signal, ref }) {
     const request = this.#protocol.request(url, { method, headers, signal, agent: this.#agent });
@@ -40,7 +49,7 @@ export class Connections {
       request.on('close', () => clearTimeout(timer));
       request.on('error', reject);
       request.on('response', message => {
-        buffer(message).then(body => resolve({ status: message.statusCode, headers: message.headers, body }), reject);
+        streams.buffer(message).then(body => resolve({ status: message.statusCode, headers: message.headers, body }), reject);
       });
     });
     if (!ref) request.on('socket', socket => socket.unref()); // the agent reverses this when it reuses the socket
@@ -53,3 +62,5 @@ export class Connections {
     for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy();
   }
 }
+
+module.exports = { Connections };

@@ -1,6 +1,8 @@
-import { inspect } from 'node:util';
+'use strict';
 
-export class KvorumError extends Error {
+const { util } = require('./builtins.js');
+
+class KvorumError extends Error {
   /**
    * @param {string} message
    * @param {ErrorOptions & {status?: number, details?: Record<string, unknown>}} [options]
@@ -12,19 +14,27 @@ export class KvorumError extends Error {
   }
 }
 
-export class UnavailableError extends KvorumError {
+class UnavailableError extends KvorumError {
   /** @readonly */ name = 'UnavailableError';
 }
 
-export class RejectedError extends KvorumError {
-  /** @readonly */ name = 'RejectedError';
+class RejectedError extends KvorumError {
+  name = 'RejectedError';
 }
 
-export class LostError extends Error {
+class BusyError extends RejectedError {
+  name = 'BusyError';
+}
+
+class ConflictError extends RejectedError {
+  name = 'ConflictError';
+}
+
+class LostError extends Error {
   /** @readonly */ name = 'LostError';
 }
 
-export class ClosedError extends Error {
+class ClosedError extends Error {
   /** @readonly */ name = 'ClosedError';
 
   constructor(message = 'the client is closed') {
@@ -32,25 +42,59 @@ export class ClosedError extends Error {
   }
 }
 
-/**
- * Returns the type and text of anything that was thrown, as a parameter for a report. Many errors have no text.
- * @param {unknown} error
- */
-export function describe(error) {
-  if (!(error instanceof Error)) return inspect(error, { breakLength: Infinity }).slice(0, 200);
-  const type = error.name === 'Error' ? error.constructor.name : error.name; // a subclass inherits the name
-  return [type, error.message].filter(Boolean).join(': ').slice(0, 200);
+/** The failure of a health check that has returned false. */
+class Unhealthy extends Error {
+  constructor() {
+    super('the health check returned false');
+  }
 }
 
 /**
- * Calls a function, and describes what it throws, if anything.
- * @param {() => unknown} action
- * @returns {Promise<string | undefined>}
+ * Also recognizes the errors of another realm, such as those of Node's modules under Jest.
+ * @param {unknown} error
+ * @returns {error is Error}
  */
-export async function failureOf(action) {
+function isError(error) {
+  return error instanceof Error || util.types.isNativeError(error);
+}
+
+/**
+ * Returns the type and text of anything that was thrown. Many errors have no text.
+ * @param {unknown} error
+ */
+function describe(error) {
+  if (error instanceof Unhealthy) return error.message;
+  if (!isError(error)) return util.inspect(error, { breakLength: Infinity });
+  const type = error.name === 'Error' ? error.constructor.name : error.name; // a subclass inherits the name
+  return [type, error.message].filter(Boolean).join(': ') || 'Error';
+}
+
+/** Anything that was thrown. */
+class Failure {
+  /** @param {unknown} error */
+  constructor(error) {
+    this.error = error;
+    /** Short enough for a parameter of a report. */
+    this.text = describe(error).slice(0, 200);
+  }
+
+  /** Returns the whole text, with the stack trace and the causes, for a log. */
+  trace() {
+    return isError(this.error) && !(this.error instanceof Unhealthy) ? util.inspect(this.error) : describe(this.error);
+  }
+}
+
+/**
+ * Calls a function, and returns what it throws, if anything.
+ * @param {() => unknown} action
+ * @returns {Promise<Failure | undefined>}
+ */
+async function failureOf(action) {
   try {
     await action();
   } catch (error) {
-    return describe(error) || 'Error';
+    return new Failure(error);
   }
 }
+
+module.exports = { BusyError, ClosedError, ConflictError, Failure, KvorumError, LostError, RejectedError, UnavailableError, Unhealthy, describe, failureOf };

@@ -1,10 +1,14 @@
+'use strict';
+
 /** @import { Apply, Query } from '../index.js' */
+/** @import { Failure } from './errors.js' */
 /** @import { Tasks } from './tasks.js' */
 /** @import { Transport } from './transport.js' */
-import { randomUUID } from 'node:crypto';
-import { Cache } from './cache.js';
-import { RejectedError, failureOf } from './errors.js';
-import { BRIEF_RETRY, WAIT } from './timing.js';
+const { crypto } = require('./builtins.js');
+const { Cache } = require('./cache.js');
+const { RejectedError, Unhealthy, failureOf } = require('./errors.js');
+const { Participant } = require('./process.js');
+const { BRIEF_RETRY, WAIT } = require('./timing.js');
 
 /**
  * A response to a poll. The cache file has the same format.
@@ -23,16 +27,20 @@ import { BRIEF_RETRY, WAIT } from './timing.js';
  * - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
  *   rejects nor confirms the content.
  */
-export class Follower {
+class Follower {
   #transport;
   #tasks;
   #identity;
   #cache;
   #apply;
   #health;
+  #participant = new Participant();
   #onConfigured = () => {};
+  /** @type {(error: unknown) => void} */ #onRefused = () => {};
 
   #started = false;
+  #configured = false; // some content has been applied
+  #refused = false; // before that, the server has rejected the arguments
   /** @type {Content | undefined} */ #base; // the last content that was applied, and was not a candidate
   /** @type {Content | undefined} */ #seen; // the content that the next poll reports on
   #inUse = false; // of that content
@@ -40,16 +48,20 @@ export class Follower {
   /** @type {Query} */ #failure = {}; // the parameters that report it
   /** @type {Query} */ #reported = {}; // by the previous poll
   #interrupted = false; // a callback has failed while the client was closing
+  /** @type {string | undefined} */ #logged; // the last failure of a callback, until some content is healthy
+  /** @type {Content | undefined} */ #good; // the last healthy content that was not a candidate
+  /** @type {Content | undefined} */ #saved; // the content that the cache has, or is receiving
+  #cacheFails = false;
 
   /**
    * @param {Transport} transport
    * @param {Tasks} tasks
-   * @param {{prefix: string, machine: string, cache: string, apply: Apply, health: () => unknown}} options
+   * @param {{prefix: string, machine: string, tags: string[], cache: string, apply: Apply, health: () => unknown}} options
    */
-  constructor(transport, tasks, { prefix, machine, cache, apply, health }) {
+  constructor(transport, tasks, { prefix, machine, tags, cache, apply, health }) {
     this.#transport = transport;
     this.#tasks = tasks;
-    this.#identity = { prefix, machine, process: randomUUID() };
+    this.#identity = { prefix, machine, tag: tags, process: crypto.randomUUID() };
     this.#cache = new Cache(cache);
     this.#apply = apply;
     this.#health = health;
@@ -59,9 +71,14 @@ export class Follower {
   start() {
     return new Promise((resolve, reject) => {
       const { closing } = this.#tasks;
-      this.#onConfigured = resolve;
+      this.#onConfigured = () => {
+        this.#configured = true;
+        resolve();
+      };
+      this.#onRefused = reject;
       closing.addEventListener('abort', () => reject(closing.reason));
-      this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), { last: () => this.#withdraw() });
+      const options = { last: () => this.#withdraw(), isAbandoned: () => this.#refused };
+      this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), options);
     });
   }
 
@@ -69,12 +86,13 @@ export class Follower {
     if (!this.#started) {
       this.#started = true;
       const failure = await failureOf(() => this.#startFromCache());
-      if (failure) this.#tasks.warn(`starting without a cached configuration: ${failure}`);
+      if (failure) this.#tasks.warn(`starting without a cached configuration: ${failure.trace()}`);
     }
     try {
       await this.#adopt(await this.#poll());
     } finally {
       await this.#checkHealth();
+      this.#save();
     }
   }
 
@@ -94,10 +112,18 @@ export class Follower {
   async #poll() {
     this.#reported = this.#report();
     const query = { ...this.#reported, wait: this.#needsCheck() ? 1 : WAIT };
+    const headers = { ...this.#participant.headers(), ...(this.#seen && { Prefer: 'return=minimal' }) };
     try {
-      return JSON.parse((await this.#transport.send('POST', 'folder', query, { retryFor: BRIEF_RETRY })).text);
+      const response = await this.#transport.send('POST', 'folder', query, { headers, retryFor: BRIEF_RETRY });
+      this.#participant.remember(response);
+      return response.status === 204 && this.#seen ? this.#seen : JSON.parse(response.text);
     } catch (error) {
-      if (!(error instanceof RejectedError) || error.status !== 409 || !this.#base) throw error;
+      if (!(error instanceof RejectedError)) throw error;
+      if (error.status === 400 && !this.#configured) {
+        this.#refused = true;
+        this.#onRefused(error);
+      }
+      if (error.status !== 409 || !this.#base) throw error;
       this.#tasks.warn(`keeping the configuration: ${error.message}`); // the store has lost the folder
       return this.#base;
     }
@@ -131,7 +157,9 @@ export class Follower {
 
   async #checkHealth() {
     if (!this.#seen || !this.#needsCheck()) return;
-    const failure = await failureOf(this.#health);
+    const failure = await failureOf(async () => {
+      if ((await this.#health()) === false) throw new Unhealthy();
+    });
     if (failure) {
       this.#fail('broken', failure);
       if (this.#seen.candidate) await this.#revert();
@@ -139,9 +167,23 @@ export class Follower {
     }
     this.#healthy = true;
     this.#failure = {};
-    if (!this.#seen.candidate) {
-      this.#cache.save(this.#seen).catch(error => this.#tasks.warn(`cannot cache the configuration: ${error.message}`));
-    }
+    this.#logged = undefined;
+    if (!this.#seen.candidate) this.#good = this.#seen;
+  }
+
+  /** Starts to write the cache. After a failure, the next step tries again. */
+  #save() {
+    const content = this.#good;
+    if (!content || content === this.#saved) return;
+    this.#saved = content;
+    this.#cache.save(content).then(
+      () => (this.#cacheFails = false),
+      error => {
+        if (!this.#cacheFails) this.#tasks.warn(`cannot cache the configuration: ${error.message}`);
+        this.#cacheFails = true;
+        this.#saved = undefined;
+      },
+    );
   }
 
   /**
@@ -156,27 +198,30 @@ export class Follower {
 
   /**
    * @param {'failed' | 'broken'} verdict
-   * @param {string} failure
+   * @param {Failure} failure
    */
   #fail(verdict, failure) {
     this.#interrupted = this.#tasks.closing.aborted;
-    if (failure !== this.#failure.error && !this.#interrupted) this.#tasks.warn(`rejected the configuration: ${failure}`);
-    this.#failure = { [verdict]: true, error: failure };
+    if (failure.text !== this.#logged && !this.#interrupted) this.#tasks.warn(`rejected the configuration: ${failure.trace()}`);
+    this.#logged = failure.text;
+    this.#failure = { [verdict]: true, error: failure.text };
   }
 
   async #revert() {
     this.#inUse = false;
     const base = this.#base;
     const failure = base && (await failureOf(() => this.#use(base)));
-    if (failure) this.#tasks.warn(`cannot restore the configuration: ${failure}`);
+    if (failure) this.#tasks.warn(`cannot restore the configuration: ${failure.trace()}`);
   }
 
   async #withdraw() {
     const report = this.#interrupted ? this.#reported : this.#report();
     try {
-      await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true });
+      await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true }, { headers: this.#participant.headers() });
     } finally {
       await this.#cache.flush();
     }
   }
 }
+
+module.exports = { Follower };

@@ -1,9 +1,8 @@
-/** @import { Transport } from './transport.js' */
-import { LostError } from './errors.js';
-import { TTL, now } from './timing.js';
+'use strict';
 
-const PERIOD = TTL / 10; // between renewals
-const RESERVE = 3; // seconds before the expiry in which the work must stop
+/** @import { SendOptions, Transport } from './transport.js' */
+const { LostError } = require('./errors.js');
+const { TIMEOUT, now } = require('./timing.js');
 
 /**
  * Renews a lock or claim while action runs, and gives it a check that throws when the work must stop.
@@ -13,39 +12,41 @@ const RESERVE = 3; // seconds before the expiry in which the work must stop
  * @template T
  * @param {Transport} transport
  * @param {AbortSignal} closing
- * @param {string} path
- * @param {number} granted the earliest time at which the TTL may have begun
+ * @param {{path: string, ttl: number, granted: number}} grant granted is the earliest time at which the TTL may have begun
  * @param {(check: () => void) => T | Promise<T>} action
  * @returns {Promise<T>}
  */
-export async function hold(transport, closing, path, granted, action) {
+async function hold(transport, closing, { path, ttl, granted }, action) {
+  const validity = ttl - Math.min(3, 0.3 * ttl); // the rest is for the work to stop
   let renewed = granted;
   /** @type {string | undefined} */ let loss; // it is final
 
-  /** @param {number} [retryFor] */
-  const renew = async retryFor => {
+  /** @param {SendOptions} [options] */
+  const renew = async options => {
     const sent = now();
-    await transport.send('PUT', path, {}, { retryFor });
+    await transport.send('PUT', path, {}, options);
     renewed = Math.max(renewed, sent);
   };
 
   const check = () => {
     if (closing.aborted) loss ??= 'the client is closing';
-    if (now() - renewed > TTL - RESERVE) loss ??= 'it was not renewed in time';
+    if (now() - renewed > validity) loss ??= 'it was not renewed in time';
     if (loss) throw new LostError(`no longer holding ${path}: ${loss}`);
   };
 
-  if (now() - renewed > TTL / 4) await renew(); // the request for it was repeated, or has moved between members
+  if (now() - renewed > ttl / 4) await renew(); // the request for it was repeated, or has moved between members
   check();
   // Renewals overlap, so that one that hangs does not delay the next.
   const timer = setInterval(() => {
-    renew(0).catch(error => {
+    renew({ retryFor: 0, timeout: Math.min(ttl / 3, TIMEOUT) }).catch(error => {
       if (error.status === 410) loss ??= 'it has expired or was deleted';
     });
-  }, PERIOD * 1000);
+  }, (ttl / 10) * 1000);
   try {
     return await action(check);
   } finally {
     clearInterval(timer);
   }
 }
+
+module.exports = { hold };

@@ -1,3 +1,7 @@
 // ../index.d.ts documents these exports.
-export { Client } from './client.js';
-export { ClosedError, KvorumError, LostError, RejectedError, UnavailableError } from './errors.js';
+'use strict';
+
+const { Client } = require('./client.js');
+const { BusyError, ClosedError, ConflictError, KvorumError, LostError, RejectedError, UnavailableError } = require('./errors.js');
+
+module.exports = { Client, BusyError, ClosedError, ConflictError, KvorumError, LostError, RejectedError, UnavailableError };

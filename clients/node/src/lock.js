@@ -1,10 +1,14 @@
-/** @import { Query } from '../index.js' */
+'use strict';
+
+/** @import { LockOptions, Query } from '../index.js' */
 /** @import { Transport } from './transport.js' */
-import { randomUUID } from 'node:crypto';
-import { KvorumError, RejectedError } from './errors.js';
-import { hold } from './hold.js';
-import { TTL, WAIT, now, pause } from './timing.js';
-import { pathOf } from './transport.js';
+const { checkTTL, checkWait } = require('./arguments.js');
+const { crypto } = require('./builtins.js');
+const { BusyError, KvorumError, RejectedError } = require('./errors.js');
+const { hold } = require('./hold.js');
+const { processName } = require('./process.js');
+const { BRIEF_RETRY, RETRY, TTL, WAIT, now, pause } = require('./timing.js');
+const { pathOf } = require('./transport.js');
 
 /**
  * Waits for a lock, and holds it while action runs.
@@ -13,20 +17,22 @@ import { pathOf } from './transport.js';
  * @param {AbortSignal} closing
  * @param {string} name
  * @param {(fence: string, check: () => void) => T | Promise<T>} action
- * @param {AbortSignal} [signal]
+ * @param {LockOptions} options
  * @returns {Promise<T>}
  */
-export async function withLock(transport, closing, name, action, signal) {
+async function withLock(transport, closing, name, action, { ttl = TTL, wait = Infinity, signal }) {
+  checkTTL(ttl);
+  checkWait(wait);
   closing.throwIfAborted();
   signal?.throwIfAborted();
   const path = pathOf('locks', name);
-  const entry = { ticket: randomUUID(), ttl: TTL }; // the ticket keeps our place in line between requests
-  const { id, fence, granted } = await acquire(transport, closing, path, entry, signal).catch(async error => {
+  const entry = { ticket: crypto.randomUUID(), ttl, owner: processName() }; // the ticket keeps our place in line between requests
+  const { id, fence, granted } = await acquire(transport, closing, path, entry, now() + wait, signal).catch(async error => {
     if (!(error instanceof KvorumError)) await leaveLine(transport, path, entry).catch(() => {});
     throw error;
   });
   try {
-    return await hold(transport, closing, `${path}/${id}`, granted, check =>
+    return await hold(transport, closing, { path: `${path}/${id}`, ttl, granted }, check =>
       action(fence, () => {
         signal?.throwIfAborted();
         check();
@@ -42,21 +48,29 @@ export async function withLock(transport, closing, name, action, signal) {
  * @param {AbortSignal} closing
  * @param {string} path
  * @param {Query} entry
+ * @param {number} deadline of the wait
  * @param {AbortSignal} [signal]
  * @returns {Promise<{id: string, fence: string, granted: number}>}
  */
-async function acquire(transport, closing, path, entry, signal) {
+async function acquire(transport, closing, path, entry, deadline, signal) {
   for (;;) {
     const sent = now();
+    const left = Math.max(deadline - sent, 0);
+    const query = { ...entry, wait: `${Math.ceil(Math.min(left, WAIT) * 1000)}ms` };
+    const retryFor = Math.min(Math.max(left, BRIEF_RETRY), RETRY);
     try {
-      const grant = JSON.parse((await transport.send('POST', path, { ...entry, wait: WAIT }, { signal })).text);
+      const grant = JSON.parse((await transport.send('POST', path, query, { retryFor, signal })).text);
       closing.throwIfAborted();
       return { id: grant.id, fence: grant.fence, granted: sent + (grant.waited_ms ?? 0) / 1000 };
     } catch (error) {
       // With a limit, the name belongs to a semaphore.
       if (!(error instanceof RejectedError) || error.status !== 409 || error.details.limit) throw error;
+      if (now() >= deadline) {
+        await transport.sendFinal('DELETE', `${path}/${error.details.id}`).catch(() => {}); // the waiter then expires
+        throw new BusyError(error.message, error);
+      }
     }
-    await pause(sent + 0.5 - now(), { signal });
+    await pause(Math.min(sent + 0.5, deadline) - now(), { signal });
     closing.throwIfAborted();
   }
 }
@@ -74,3 +88,5 @@ async function leaveLine(transport, path, entry) {
   );
   if (id) await transport.sendFinal('DELETE', `${path}/${id}`);
 }
+
+module.exports = { withLock };

@@ -1,4 +1,6 @@
-import { lookup } from 'node:dns';
+'use strict';
+
+const { dns } = require('./builtins.js');
 
 /**
  * Returns the lookup function for the connections to one host. It answers with the last known addresses, and refreshes
@@ -6,7 +8,7 @@ import { lookup } from 'node:dns';
  * and hashes could delay a renewal.
  * @returns {import('node:net').LookupFunction}
  */
-export function cachingLookup() {
+function cachingLookup() {
   /** @type {[string | import('node:dns').LookupAddress[], number] | undefined} */
   let known;
   let refreshing = false;
@@ -15,10 +17,12 @@ export function cachingLookup() {
     if (known) process.nextTick(callback, null, ...known);
     if (answered && refreshing) return;
     refreshing = true;
-    lookup(host, options, (error, address, family) => {
+    dns.lookup(host, options, (error, address, family) => {
       refreshing = false;
       if (!error) known = [address, family];
       if (!answered) callback(error, address, family);
     });
   };
 }
+
+module.exports = { cachingLookup };

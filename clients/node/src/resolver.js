@@ -1,13 +1,15 @@
+'use strict';
+
 /** @import { Query } from '../index.js' */
 /** @import { Tasks } from './tasks.js' */
 /** @import { SendOptions, Transport } from './transport.js' */
-import { BRIEF_RETRY, TTL } from './timing.js';
-import { pathOf } from './transport.js';
+const { BRIEF_RETRY, TTL } = require('./timing.js');
+const { pathOf } = require('./transport.js');
 
 /** @typedef {{addresses: string[], revision: string}} List */
 
 /** Keeps the addresses of each service that was resolved. Only the first call for a service waits for a request. */
-export class Resolver {
+class Resolver {
   #transport;
   #tasks;
   /** @type {Map<string, List>} */ #lists = new Map();
@@ -60,3 +62,5 @@ export class Resolver {
     return { addresses: text.split('\n').filter(Boolean), revision: headers.get('Kvorum-Revision') ?? '0' };
   }
 }
+
+module.exports = { Resolver };

@@ -1,15 +1,19 @@
-import { setMaxListeners } from 'node:events';
-import { ClosedError, failureOf } from './errors.js';
-import { CLOSE, now, pause } from './timing.js';
+'use strict';
+
+/** @import { Logger } from '../index.js' */
+const { events } = require('./builtins.js');
+const { ClosedError, RejectedError, describe, failureOf } = require('./errors.js');
+const { CLOSE, now, pause } = require('./timing.js');
 
 /**
  * @typedef {object} TaskOptions
  * @property {number} [interval] the least time between the starts of two steps
  * @property {() => unknown} [last] only a task with a last step keeps the process running, and delays close()
+ * @property {() => boolean} [isAbandoned] ends the task after a step, without its last one
  */
 
 /** The client's background work. */
-export class Tasks {
+class Tasks {
   #controller = new AbortController();
   #logger;
   /** @type {Promise<void>[]} */ #awaited = [];
@@ -17,15 +21,26 @@ export class Tasks {
   /** Aborts with a ClosedError. */
   closing = this.#controller.signal;
 
-  /** @param {{warn(message: string): void}} logger */
+  /** @param {Logger} logger */
   constructor(logger) {
     this.#logger = logger;
-    setMaxListeners(0, this.closing); // each task listens
+    events.setMaxListeners(0, this.closing); // each task listens
   }
 
   /** @param {string} message */
   warn(message) {
     this.#logger.warn(`kvorum: ${message}`);
+  }
+
+  /**
+   * Logs the failure of a request. An outage is a warning. A rejection is an error, because it lasts until someone acts.
+   * @param {string} subject
+   * @param {unknown} error
+   */
+  logFailure(subject, error) {
+    const message = `${subject}: ${describe(error)}`;
+    if (error instanceof RejectedError && this.#logger.error) this.#logger.error(`kvorum: ${message}`);
+    else this.warn(message);
   }
 
   /**
@@ -53,16 +68,19 @@ export class Tasks {
    * @param {() => unknown} step
    * @param {TaskOptions} options
    */
-  async #run(name, step, { interval = 0, last }) {
+  async #run(name, step, { interval = 0, last, isAbandoned }) {
     let logged; // an outage repeats the same failure
     while (!this.closing.aborted) {
       const began = now();
       const failure = await failureOf(step);
-      if (failure && failure !== logged && !this.closing.aborted) this.warn(`${name}: ${failure}`);
-      logged = failure;
+      if (isAbandoned?.()) return;
+      if (failure && failure.text !== logged && !this.closing.aborted) this.logFailure(name, failure.error);
+      logged = failure?.text;
       await pause(began + (failure ? 1 : interval) - now(), { signal: this.closing, ref: last !== undefined });
     }
     const failure = last && (await failureOf(last));
-    if (failure) this.warn(`${name}: ${failure}`);
+    if (failure) this.logFailure(name, failure.error);
   }
 }
+
+module.exports = { Tasks };

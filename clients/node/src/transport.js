@@ -1,10 +1,11 @@
+'use strict';
+
 /** @import { Data, Query, Response } from '../index.js' */
-/** @import { Attempt } from './connections.js' */
-import { randomUUID } from 'node:crypto';
-import { types } from 'node:util';
-import { Connections } from './connections.js';
-import { RejectedError, UnavailableError, describe } from './errors.js';
-import { FINAL_RETRY, RETRY, TIMEOUT, now, pause } from './timing.js';
+/** @import { Attempt, Credentials } from './connections.js' */
+const { crypto, util } = require('./builtins.js');
+const { Connections } = require('./connections.js');
+const { RejectedError, UnavailableError, describe } = require('./errors.js');
+const { FINAL_RETRY, RETRY, TIMEOUT, now, pause } = require('./timing.js');
 
 const TRANSIENT = [502, 503, 504];
 
@@ -14,7 +15,9 @@ const SECONDS_BY_UNIT = { '': 1, ms: 0.001, s: 1, m: 60, h: 3600 };
 /**
  * @typedef {object} SendOptions
  * @property {Data} [body]
+ * @property {Record<string, string>} [headers]
  * @property {number} [retryFor]
+ * @property {number} [timeout] of one attempt, in addition to the wait of a long poll
  * @property {string} [key] the idempotency key; default: a new one
  * @property {AbortSignal} [signal]
  * @property {boolean} [final] close() does not end the retries
@@ -22,7 +25,7 @@ const SECONDS_BY_UNIT = { '': 1, ms: 0.001, s: 1, m: 60, h: 3600 };
  */
 
 /** Sends requests to /api/v1, and repeats them after transient failures. */
-export class Transport {
+class Transport {
   #root;
   #connections;
   #closing;
@@ -31,15 +34,15 @@ export class Transport {
   /**
    * @param {string | URL} url
    * @param {string | undefined} user
-   * @param {string | Buffer | undefined} ca
+   * @param {Credentials} credentials
    * @param {AbortSignal} closing
    */
-  constructor(url, user, ca, closing) {
+  constructor(url, user, credentials, closing) {
     if (!/^https?:\/\/./i.test(String(url))) {
       throw new TypeError('the URL must begin with http:// or https://, as in http://127.0.0.1:23790');
     }
     this.#root = new URL(`${String(url).replace(/\/$/, '')}/api/v1/`);
-    this.#connections = new Connections(this.#root, ca);
+    this.#connections = new Connections(this.#root, credentials);
     this.#closing = closing;
     this.#login = user ? { Authorization: `Basic ${Buffer.from(user).toString('base64')}` } : {};
   }
@@ -50,16 +53,17 @@ export class Transport {
    * @param {string} path
    * @param {Query} [query]
    * @param {SendOptions} [options]
-   * @returns {Promise<Response>}
+   * @returns {Promise<Response & {status: number}>}
    */
-  async send(method, path, query = {}, { body, retryFor = RETRY, key = randomUUID(), signal, final, ref = true } = {}) {
+  async send(method, path, query = {}, options = {}) {
+    const { body, retryFor = RETRY, timeout = TIMEOUT, key = crypto.randomUUID(), signal, final, ref = true } = options;
     checkData(body ?? '');
     const url = new URL(this.#root + path);
     for (const [name, values] of Object.entries(query)) {
       for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value));
     }
-    const headers = { ...this.#login, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
-    const attempt = { method, headers, body, timeout: TIMEOUT + secondsOf(query.wait), signal, ref };
+    const headers = { ...this.#login, ...options.headers, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
+    const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, ref };
     const deadline = now() + retryFor;
     for (let delay = 0.05; ; delay = Math.min(2 * delay, 0.5)) {
       signal?.throwIfAborted();
@@ -78,10 +82,10 @@ export class Transport {
    * @param {string} method
    * @param {string} path
    * @param {Query} [query]
-   * @param {string} [key]
+   * @param {SendOptions} [options]
    */
-  sendFinal(method, path, query, key) {
-    return this.send(method, path, query, { retryFor: FINAL_RETRY, key, final: true });
+  sendFinal(method, path, query, options) {
+    return this.send(method, path, query, { ...options, retryFor: FINAL_RETRY, final: true });
   }
 
   close() {
@@ -91,7 +95,7 @@ export class Transport {
   /**
    * @param {URL} url
    * @param {Attempt} attempt
-   * @returns {Promise<Response>}
+   * @returns {Promise<Response & {status: number}>}
    */
   async #attempt(url, attempt) {
     const request = `${attempt.method} ${url.pathname}`;
@@ -100,6 +104,7 @@ export class Transport {
     });
     if (status >= 300) throw errorOf(request, status, body);
     return {
+      status,
       body,
       get text() {
         return body.toString();
@@ -113,7 +118,7 @@ export class Transport {
  * Returns a path whose segments may contain any character.
  * @param {string[]} segments
  */
-export function pathOf(...segments) {
+function pathOf(...segments) {
   return segments.map(encodeURIComponent).join('/');
 }
 
@@ -122,8 +127,8 @@ export function pathOf(...segments) {
  * only after the request has begun.
  * @param {unknown} data
  */
-export function checkData(data) {
-  if (typeof data !== 'string' && !types.isUint8Array(data)) {
+function checkData(data) {
+  if (typeof data !== 'string' && !util.types.isUint8Array(data)) {
     throw new TypeError('a value or job must be a string or a Uint8Array');
   }
 }
@@ -162,3 +167,5 @@ function parseError(body) {
     return undefined; // the response of a load balancer, for example
   }
 }
+
+module.exports = { Transport, checkData, pathOf };

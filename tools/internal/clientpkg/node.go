@@ -10,11 +10,11 @@ var nodeVersion = regexp.MustCompile(`(?m)^(  "version": ")[^"]*(")`)
 
 // buildNode returns a tarball for npm. The name that npm would give it belongs to the Helm chart.
 func buildNode(dir, version string) (files, error) {
-	all, err := readNamed(dir, "package.json", "index.d.ts", "README.md", "LICENSE")
+	all, err := readNamed(dir, "package.json", "index.d.ts", "index.d.mts", "README.md", "LICENSE")
 	if err != nil {
 		return nil, err
 	}
-	sources, err := readFiles(filepath.Join(dir, "src"), "*.js")
+	sources, err := readFiles(filepath.Join(dir, "src"), "*.js", "*.mjs")
 	if err != nil {
 		return nil, err
 	}

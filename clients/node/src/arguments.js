@@ -1,0 +1,116 @@
+// Checks of the arguments of background work, whose rejection by the server could only be logged. They accept everything that the
+// server accepts. Like a request, they convert each value to text.
+'use strict';
+
+const { net } = require('./builtins.js');
+
+const LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
+const HOST_LABEL = /^\w([\w-]{0,61}\w)?$/;
+const RELEASES = '/kvorum/releases/';
+
+/**
+ * @param {string} what
+ * @param {unknown} value
+ * @param {string} remedy
+ */
+function invalid(what, value, remedy) {
+  return new RangeError(`the ${what} ${JSON.stringify(String(value).slice(0, 70))} is not valid: ${remedy}`);
+}
+
+/**
+ * @param {string} what
+ * @param {unknown} name
+ */
+function checkLabel(what, name) {
+  if (!LABEL.test(String(name))) throw invalid(what, name, 'use 1 to 63 lowercase letters, digits and inner hyphens');
+}
+
+/** @param {unknown} queue */
+function checkQueue(queue) {
+  if (!/^\w[\w.-]{0,127}$/.test(String(queue))) {
+    throw invalid('queue', queue, "use 1 to 128 letters, digits, '_', '-' and '.', and do not begin with '-' or '.'");
+  }
+}
+
+/** @param {unknown} prefix */
+function checkFolder(prefix) {
+  const text = String(prefix);
+  if (!text.endsWith('/')) throw invalid('folder', text, 'it must end with a slash');
+  if (RELEASES.startsWith(text) || text.startsWith(RELEASES)) throw invalid('folder', text, `it must not overlap ${RELEASES}`);
+  if (text.includes('/.release/')) throw invalid('folder', text, 'the name .release is reserved');
+}
+
+/** @param {unknown} machine */
+function checkMachine(machine) {
+  if (!/[^\p{White_Space}\p{Cc}]/u.test(String(machine ?? ''))) throw invalid('machine', machine, 'it must not be empty');
+}
+
+/** @param {unknown} addr may be absent */
+function checkAddress(addr) {
+  if (addr == null) return;
+  const [, bracketed, plain, port] = /^(?:\[([^[\]]+)\]|([^:[\]]+)):(\d+)$/.exec(String(addr)) ?? [];
+  const host = bracketed ?? plain;
+  if (!host) throw invalid('address', addr, 'use HOST:PORT, such as 10.0.0.1:80');
+  if (Number(port) < 1 || Number(port) > 65535) throw invalid('address', addr, 'the port must be a number from 1 to 65535');
+  if (!net.isIP(host) && !isHostName(host)) throw invalid('address', addr, 'the host must be an IP address or a DNS name');
+  if (host.includes('%') || isUnspecified(host)) throw invalid('address', addr, 'other machines cannot connect to it');
+}
+
+/** @param {string} host */
+function isHostName(host) {
+  const labels = host.replace(/\.$/, '').split('.');
+  return host.length <= 253 && labels.every(label => HOST_LABEL.test(label)) && /\D/.test(labels[labels.length - 1]);
+}
+
+/** @param {string} host */
+function isUnspecified(host) {
+  return net.isIPv6(host) ? ['[::]', '[::ffff:0:0]'].includes(new URL(`http://[${host}]`).hostname) : host === '0.0.0.0';
+}
+
+/**
+ * Returns a copy of the tags of a machine.
+ * @param {unknown} options
+ */
+function machineTags(options) {
+  const tags = tagsOf(options, 32);
+  for (const tag of tags) checkLabel('tag', tag);
+  return tags;
+}
+
+/**
+ * Returns a copy of the tags of an instance.
+ * @param {unknown} options
+ */
+function instanceTags(options) {
+  const tags = tagsOf(options, 64);
+  for (const tag of tags) {
+    if (!/^\P{Cc}+$/u.test(tag) || Buffer.byteLength(tag) > 1024) throw invalid('tag', tag, 'use one line of 1 to 1024 bytes');
+  }
+  return tags;
+}
+
+/**
+ * @param {any} options
+ * @param {number} limit
+ * @returns {string[]}
+ */
+function tagsOf(options, limit) {
+  const tags = options?.tags ?? [];
+  if (typeof options === 'string' || Array.isArray(options) || !Array.isArray(tags) || tags.some(tag => typeof tag !== 'string')) {
+    throw new TypeError("the option tags must be an array of strings, as in { tags: ['canary'] }");
+  }
+  if (tags.length > limit) throw new RangeError(`there must be at most ${limit} tags`);
+  return [...tags];
+}
+
+/** @param {number} ttl */
+function checkTTL(ttl) {
+  if (!Number.isInteger(ttl) || ttl < 2 || ttl > 86400) throw invalid('ttl', ttl, 'use a whole number of seconds from 2 to 86400');
+}
+
+/** @param {number} wait */
+function checkWait(wait) {
+  if (typeof wait !== 'number' || !(wait >= 0)) throw invalid('wait', wait, 'use a number of seconds that is not negative');
+}
+
+module.exports = { checkAddress, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, checkWait, instanceTags, machineTags };
