@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
@@ -27,11 +28,13 @@ final class Follower {
 
     private final Transport transport;
     private final Tasks tasks;
-    private final Map<String, String> identity;
+    private final Map<String, Object> identity;
     private final Path cache;
     private final Kvorum.Apply apply;
-    private final Kvorum.Action health;
+    private final Kvorum.Health health;
+    private final Participant participant = new Participant();
     private final Event configured = new Event();
+    private volatile RejectedException refusal; // of the arguments, before any content was applied
 
     // Owned by the task's thread.
     private boolean hasStarted;
@@ -42,32 +45,42 @@ final class Follower {
     private Map<String, String> failure = Map.of(); // the parameters that report it
     private Map<String, String> reported = Map.of(); // by the previous poll
     private boolean isInterrupted; // a callback has failed while the client was closing
+    private String logged; // the last failure of a callback, until some content is healthy
+    private Content unsaved; // healthy content that is still to be cached
+    private boolean cacheFails;
 
-    Follower(Transport transport, Tasks tasks, String prefix, String machine, Path cache, Kvorum.Apply apply, Kvorum.Action health) {
+    Follower(Transport transport, Tasks tasks, String prefix, String machine, Path cache, Collection<String> tags, Kvorum.Apply apply,
+            Kvorum.Health health) {
+        Arguments.checkFolder(prefix);
+        Arguments.checkMachine(machine);
         this.transport = transport;
         this.tasks = tasks;
-        this.identity = Map.of("prefix", prefix, "machine", machine, "process", UUID.randomUUID().toString());
-        this.cache = cache.toAbsolutePath();
-        this.apply = apply;
-        this.health = health;
+        this.identity = Map.of("prefix", prefix, "machine", machine, "tag", Arguments.machineTags(tags), "process", UUID.randomUUID());
+        this.cache = Arguments.present("cache", cache).toAbsolutePath();
+        this.apply = Arguments.present("apply function", apply);
+        this.health = Arguments.present("health check", health);
     }
 
     /** Returns once a version is in use. */
     void start() throws InterruptedException {
         Kvorum.Action withdraw = () -> transport.send(request(isInterrupted ? reported : report()).with("stopping", true).asFinal());
         tasks.repeat("the folder " + identity.get("prefix"), Duration.ZERO, this::step, withdraw);
-        while (!configured.await(Duration.ofMillis(100))) tasks.checkOpen();
+        while (!configured.await(Duration.ofMillis(100))) {
+            if (refusal != null) throw new IllegalArgumentException(refusal.getMessage(), refusal);
+            tasks.checkOpen();
+        }
     }
 
-    private void step() throws Kvorum.Failure, InterruptedException {
+    private void step() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
         if (!hasStarted) {
             hasStarted = true;
-            Tasks.failureOf(this::startFromCache).ifPresent(text -> Tasks.warn("starting without a cached configuration: " + text));
+            Tasks.failureOf(this::startFromCache).ifPresent(e -> Tasks.warn("starting without a cached configuration", e));
         }
         try {
             adopt(poll());
         } finally {
             checkHealth();
+            save();
         }
     }
 
@@ -86,15 +99,22 @@ final class Follower {
     }
 
     private Request request(Map<String, String> report) {
-        return new Request("POST", "folder").with(identity).with(report);
+        return participant.sign(new Request("POST", "folder").with(identity).with(report));
     }
 
-    private Content poll() throws Kvorum.Failure, InterruptedException {
+    private Content poll() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
         reported = report();
         var request = request(reported).with("wait", needsCheck() ? HEALTH_INTERVAL : Timing.WAIT).retryFor(Timing.BRIEF_RETRY);
+        if (seen != null) request.header("Prefer", "return=minimal");
         try {
-            return Content.parse(transport.send(request).body());
+            var response = transport.send(request);
+            participant.remember(response);
+            return response.statusCode() == 204 ? seen : Content.parse(response.body());
         } catch (RejectedException e) {
+            if (e.status == 400 && !configured.isSet()) {
+                refusal = e;
+                throw new Tasks.Abandoned();
+            }
             if (e.status != 409 || base == null) throw e;
             Tasks.warn("keeping the configuration: " + e.getMessage()); // the store has lost the folder
             return base;
@@ -126,25 +146,40 @@ final class Follower {
 
     private void checkHealth() {
         if (!needsCheck()) return;
-        if (!succeeds(health, "broken")) {
+        if (!succeeds(this::requireHealth, "broken")) {
             if (seen.candidate()) revert();
             return;
         }
         isHealthy = true;
         failure = Map.of();
+        logged = null;
+        if (!seen.candidate()) unsaved = seen;
+    }
+
+    private void requireHealth() throws Exception {
+        if (Boolean.FALSE.equals(Futures.resultOf(health.check()))) throw new Unhealthy();
+    }
+
+    /** Writes the cache. After a failure, the next step tries again. */
+    private void save() {
+        if (unsaved == null) return;
         try {
-            if (!seen.candidate()) seen.save(cache);
+            unsaved.save(cache);
+            unsaved = null;
         } catch (IOException e) {
-            Tasks.warn("cannot cache the configuration: " + e);
+            if (!cacheFails) Tasks.warn("cannot cache the configuration: " + e);
         }
+        cacheFails = unsaved != null;
     }
 
     /** Runs a callback, and records its failure under a verdict. */
     private boolean succeeds(Kvorum.Action callback, String verdict) {
         var error = Tasks.failureOf(callback);
-        error.ifPresent(text -> {
+        error.ifPresent(e -> {
+            var text = Tasks.describe(e);
             isInterrupted = tasks.closing.isSet();
-            if (!text.equals(failure.get("error")) && !isInterrupted) Tasks.warn("rejected the configuration: " + text);
+            if (!text.equals(logged) && !isInterrupted) Tasks.warn("rejected the configuration", e);
+            logged = text;
             failure = Map.of(verdict, "true", "error", text);
         });
         return error.isEmpty();
@@ -153,6 +188,20 @@ final class Follower {
     private void revert() {
         isInUse = false;
         if (base == null) return;
-        Tasks.failureOf(() -> apply.accept(base.folder())).ifPresent(text -> Tasks.warn("cannot restore the configuration: " + text));
+        Tasks.failureOf(() -> apply.accept(base.folder())).ifPresent(e -> Tasks.warn("cannot restore the configuration", e));
+    }
+
+    /** The failure of a health check that has returned false. Neither its type nor its stack trace would tell anything. */
+    private static final class Unhealthy extends Exception {
+        private static final long serialVersionUID = 1;
+
+        Unhealthy() {
+            super("the health check returned false", null, false, false);
+        }
+
+        @Override
+        public String toString() {
+            return getMessage();
+        }
     }
 }

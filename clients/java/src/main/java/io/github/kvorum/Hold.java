@@ -10,53 +10,61 @@ import java.util.concurrent.atomic.AtomicReference;
  * it receives a renewal. The holder counts from when it sent the last successful one, which is earlier.
  */
 final class Hold implements AutoCloseable {
-    private static final Duration PERIOD = Timing.TTL.dividedBy(10); // between renewals
-    private static final Duration VALIDITY = Timing.TTL.minusSeconds(3); // the rest is for the work to stop
-    private static final Duration RENEWAL_TIMEOUT = Timing.TTL.dividedBy(3); // leaves time for another attempt
+    private static final Duration RESERVE_MAX = Duration.ofSeconds(3);
 
     private final Transport transport;
     private final Event closing;
     private final String path;
+    private final Duration period; // between renewals
+    private final Duration validity; // the rest of the TTL is for the work to stop
+    private final Duration renewalTimeout; // leaves time for another attempt
+    private final Thread renewer = Tasks.daemon("renewals", this::keepRenewing);
     private final Event done = new Event();
     private final AtomicReference<String> loss = new AtomicReference<>(); // it is final
     private volatile long renewed;
 
-    private Hold(Transport transport, Event closing, String path, long renewed) {
+    private Hold(Transport transport, Event closing, String path, Duration ttl, long renewed) {
         this.transport = transport;
         this.closing = closing;
         this.path = path;
+        this.period = ttl.dividedBy(10);
+        this.validity = ttl.minus(Timing.min(RESERVE_MAX, period.multipliedBy(3)));
+        this.renewalTimeout = Timing.min(ttl.dividedBy(3), Timing.TIMEOUT);
         this.renewed = renewed;
     }
 
     /** Starts the renewals. granted is the earliest {@link System#nanoTime} at which the TTL may have begun. */
-    static Hold start(Transport transport, Event closing, String path, long granted) throws Kvorum.Failure, InterruptedException {
-        var hold = new Hold(transport, closing, path, granted);
-        if (Timing.since(granted).compareTo(Timing.TTL.dividedBy(4)) > 0) { // the request was repeated, or has moved between members
+    static Hold start(Transport transport, Event closing, String path, Duration ttl, long granted)
+            throws Kvorum.Failure, InterruptedException {
+        var hold = new Hold(transport, closing, path, ttl, granted);
+        if (Timing.since(granted).compareTo(ttl.dividedBy(4)) > 0) { // the request was repeated, or has moved between members
             hold.renew(new Request("PUT", path));
         }
         hold.check();
-        Tasks.daemon("renewals", hold::keepRenewing).start();
+        hold.renewer.start();
         return hold;
     }
 
     /** Throws a LostException if the work must stop. */
     void check() {
         if (closing.isSet()) lose("the client is closing");
-        if (Timing.since(renewed).compareTo(VALIDITY) > 0) lose("it was not renewed in time");
+        if (Timing.since(renewed).compareTo(validity) > 0) lose("it was not renewed in time");
         if (loss.get() != null) throw new LostException("no longer holding " + path + ": " + loss.get());
     }
 
     @Override
     public void close() {
         done.set();
+        renewer.interrupt();
+        Tasks.awaitEnd(renewer);
     }
 
     private void keepRenewing() {
         try {
-            for (long sent = renewed; !done.await(PERIOD.minus(Timing.since(sent))); ) {
+            for (long sent = renewed; !done.await(period.minus(Timing.since(sent))); ) {
                 sent = System.nanoTime();
                 try {
-                    renew(new Request("PUT", path).retryFor(Duration.ZERO).timeout(RENEWAL_TIMEOUT));
+                    renew(new Request("PUT", path).retryFor(Duration.ZERO).timeout(renewalTimeout));
                 } catch (Kvorum.Failure e) {
                     if (e.status == 410) {
                         lose("it has expired or was deleted");
@@ -65,7 +73,7 @@ final class Hold implements AutoCloseable {
                 }
             }
         } catch (InterruptedException e) {
-            lose("its renewals were interrupted");
+            if (!done.isSet()) lose("its renewals were interrupted");
         }
     }
 

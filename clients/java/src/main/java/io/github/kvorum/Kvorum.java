@@ -5,10 +5,14 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.IOException;
 import java.net.http.HttpResponse;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
+import java.util.concurrent.Future;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -17,10 +21,14 @@ import javax.net.ssl.SSLContext;
  * <p>Requests are repeated for 30 s while the cluster is unavailable, and then throw an {@link UnavailableException}. Other
  * failures are a {@link RejectedException}. An interrupt cancels any call that waits. Text is UTF-8.
  *
- * <p>In a map of parameters, a {@link java.time.Duration} is a duration, and a collection repeats its parameter.
+ * <p>In a map of parameters, a {@link Duration} is a duration, and a collection repeats its parameter.
  *
  * <p>Background work runs on daemon threads of the client, and logs its failures to the {@link System.Logger}
- * {@code io.github.kvorum}.
+ * {@code io.github.kvorum}. It repeats a request that the server rejects, and logs an error. Invalid arguments of {@code follow},
+ * {@code register}, {@code lock} and {@code work} are an {@link IllegalArgumentException} of the call.
+ *
+ * <p>A callback without a result counts as done when it returns, and Java discards the future of a lambda that is used as one. For
+ * such lambdas, use {@link #workAsync(String, AsyncHandler)}, {@link Apply#awaiting} and {@link Work#awaiting}.
  */
 public final class Kvorum implements AutoCloseable {
     private final Tasks tasks = new Tasks();
@@ -111,8 +119,21 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted
      */
     public Optional<byte[]> getBytes(String key) throws Failure, InterruptedException {
+        return entry(key).map(Entry::bytes);
+    }
+
+    /**
+     * Reads a key with its revision, for a compare-and-swap.
+     *
+     * @param key the key
+     * @return its entry, if it exists
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public Optional<Entry> entry(String key) throws Failure, InterruptedException {
         try {
-            return Optional.of(transport.sendForBytes(new Request("GET", "kv").with("key", key)).body());
+            var response = transport.sendForBytes(new Request("GET", "kv").with("key", key));
+            return Optional.of(new Entry(response.body(), response.headers().firstValueAsLong("Kvorum-Revision").orElse(0)));
         } catch (RejectedException e) {
             if (e.status == 404 && !e.details.isEmpty()) return Optional.empty(); // without details, the server has no such route
             throw e;
@@ -171,8 +192,69 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted
      */
     public long put(String key, byte[] value, Map<String, ?> parameters) throws Failure, InterruptedException {
-        var request = new Request("PUT", parameters.containsKey("fence") ? "fenced" : "kv").with(parameters).with("key", key);
-        return Json.asLong(transport.sendForJson(request.body(value)).get("revision"));
+        return Json.asLong(write(putRequest(key, value, parameters)).get("revision"));
+    }
+
+    /**
+     * Writes text to a key if that has a revision.
+     *
+     * @param key the key
+     * @param value its new value
+     * @param revision that of an {@link Entry}, or 0 if the key must not exist
+     * @return the revision of the write
+     * @throws ConflictException if the key has another revision
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public long putIf(String key, String value, long revision) throws Failure, InterruptedException {
+        return putIf(key, value, revision, Map.of());
+    }
+
+    /**
+     * Writes bytes to a key if that has a revision.
+     *
+     * @param key the key
+     * @param value its new value
+     * @param revision that of an {@link Entry}, or 0 if the key must not exist
+     * @return the revision of the write
+     * @throws ConflictException if the key has another revision
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public long putIf(String key, byte[] value, long revision) throws Failure, InterruptedException {
+        return putIf(key, value, revision, Map.of());
+    }
+
+    /**
+     * Writes text to a key if that has a revision, with a TTL or a fence.
+     *
+     * @param key the key
+     * @param value its new value
+     * @param revision that of an {@link Entry}, or 0 if the key must not exist
+     * @param parameters as for {@link #put(String, byte[], Map)}. With a fence, a conflict is a plain {@link RejectedException}
+     * @return the revision of the write
+     * @throws ConflictException if the key has another revision
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public long putIf(String key, String value, long revision, Map<String, ?> parameters) throws Failure, InterruptedException {
+        return putIf(key, value.getBytes(UTF_8), revision, parameters);
+    }
+
+    /**
+     * Writes bytes to a key if that has a revision, with a TTL or a fence.
+     *
+     * @param key the key
+     * @param value its new value
+     * @param revision that of an {@link Entry}, or 0 if the key must not exist
+     * @param parameters as for {@link #put(String, byte[], Map)}. With a fence, a conflict is a plain {@link RejectedException}
+     * @return the revision of the write
+     * @throws ConflictException if the key has another revision
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public long putIf(String key, byte[] value, long revision, Map<String, ?> parameters) throws Failure, InterruptedException {
+        return Json.asLong(write(putRequest(key, value, parameters).ifRevision(revision)).get("revision"));
     }
 
     /**
@@ -184,7 +266,34 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted
      */
     public boolean delete(String key) throws Failure, InterruptedException {
-        return Json.as(Boolean.class, transport.sendForJson(new Request("DELETE", "kv").with("key", key)).get("deleted"));
+        return Json.as(Boolean.class, write(new Request("DELETE", "kv").with("key", key)).get("deleted"));
+    }
+
+    /**
+     * Deletes a key if it has a revision.
+     *
+     * @param key the key
+     * @param revision that of an {@link Entry}, or 0 if the key must not exist
+     * @return whether it existed
+     * @throws ConflictException if the key has another revision
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public boolean deleteIf(String key, long revision) throws Failure, InterruptedException {
+        return Json.as(Boolean.class, write(new Request("DELETE", "kv").with("key", key).ifRevision(revision)).get("deleted"));
+    }
+
+    private static Request putRequest(String key, byte[] value, Map<String, ?> parameters) {
+        return new Request("PUT", parameters.containsKey("fence") ? "fenced" : "kv").with(parameters).with("key", key).body(value);
+    }
+
+    private Map<String, Object> write(Request request) throws Failure, InterruptedException {
+        try {
+            return transport.sendForJson(request);
+        } catch (RejectedException e) {
+            // With a fence, the lock may be lost. A loop that retries after a conflict would then never end.
+            throw e.status == 412 && request.path.equals("kv") ? new ConflictException(e) : e;
+        }
     }
 
     /**
@@ -254,8 +363,8 @@ public final class Kvorum implements AutoCloseable {
      * failure, which ends a rollout.
      *
      * @param prefix the folder, which ends with a slash
-     * @param machine the name of this process in reports. No other process may use it
-     * @param cache a file of this process, from which it starts during an outage
+     * @param machine the name in reports. The processes of one host may share it, and then appear as one machine
+     * @param cache a file from which the process starts during an outage. Those processes may share it too
      * @param apply puts the keys into use
      * @param health runs after each change, which may be before this method returns. It then runs every second while the change
      *     is a candidate, or until it passes
@@ -263,11 +372,62 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted. The client still follows the folder
      */
     public void follow(String prefix, String machine, Path cache, Apply apply, Action health) throws InterruptedException {
-        new Follower(transport, tasks, prefix, machine, cache, apply, health).start();
+        follow(prefix, machine, cache, List.of(), apply, health);
     }
 
     /**
-     * Keeps an instance registered until {@link #close}. Returns at once.
+     * Follows a folder as {@link #follow(String, String, Path, Apply, Action)} does, with a health check that has a result.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param apply puts the keys into use
+     * @param health fails if it throws or returns false
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Apply apply, Health health) throws InterruptedException {
+        follow(prefix, machine, cache, List.of(), apply, health);
+    }
+
+    /**
+     * Follows a folder as {@link #follow(String, String, Path, Apply, Action)} does, with tags.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param tags by which a stage of a rollout can select the machine
+     * @param apply puts the keys into use
+     * @param health fails if it throws
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Collection<String> tags, Apply apply, Action health)
+            throws InterruptedException {
+        Arguments.present("health check", health);
+        follow(prefix, machine, cache, tags, apply, () -> {
+            health.run();
+            return true;
+        });
+    }
+
+    /**
+     * Follows a folder as {@link #follow(String, String, Path, Apply, Health)} does, with tags.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param tags by which a stage of a rollout can select the machine
+     * @param apply puts the keys into use
+     * @param health fails if it throws or returns false
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Collection<String> tags, Apply apply, Health health)
+            throws InterruptedException {
+        new Follower(transport, tasks, prefix, machine, cache, tags, apply, health).start();
+    }
+
+    /**
+     * Keeps an instance registered until {@link #close}. Returns at once. If several processes of one host register it, the last
+     * one withdraws it.
      *
      * @param service the name of the service
      * @param instance the ID of the instance
@@ -275,11 +435,27 @@ public final class Kvorum implements AutoCloseable {
      * @throws ClosedException if the client is closed
      */
     public void register(String service, String instance, String addr) {
+        register(service, instance, addr, List.of());
+    }
+
+    /**
+     * Keeps an instance registered as {@link #register(String, String, String)} does, with tags.
+     *
+     * @param service the name of the service
+     * @param instance the ID of the instance
+     * @param addr its {@code HOST:PORT}
+     * @param tags its tags
+     */
+    public void register(String service, String instance, String addr, Collection<String> tags) {
+        Arguments.checkLabel("service", service);
+        Arguments.checkLabel("instance", instance);
+        Arguments.checkAddress(addr);
         var path = Request.pathOf("services", service, instance);
-        var query = Map.of("addr", addr, "ttl", Timing.TTL);
+        var query = Map.of("addr", addr, "ttl", Timing.TTL, "tag", Arguments.instanceTags(tags));
+        var participant = new Participant();
         tasks.repeat("the registration of " + path, Timing.TTL.dividedBy(3),
-            () -> transport.send(new Request("PUT", path).with(query).retryFor(Timing.BRIEF_RETRY)),
-            () -> transport.send(new Request("DELETE", path).asFinal()));
+            () -> participant.remember(transport.send(participant.sign(new Request("PUT", path).with(query).retryFor(Timing.BRIEF_RETRY)))),
+            () -> transport.send(participant.sign(new Request("DELETE", path).asFinal())));
     }
 
     /**
@@ -306,7 +482,21 @@ public final class Kvorum implements AutoCloseable {
      * @throws Exception if the work throws it
      */
     public void lock(String name, Work work) throws Exception {
-        try (var lock = new Lock(transport, tasks, name)) {
+        lock(name, new LockOptions(), work);
+    }
+
+    /**
+     * Holds a lock as {@link #lock(String, Work)} does, with a TTL or a limit on the wait.
+     *
+     * @param name the name of the lock
+     * @param options such as {@code new LockOptions().maxWait(Duration.ZERO)}
+     * @param work receives the fence
+     * @throws BusyException if others hold the lock for the whole wait
+     * @throws Exception as for {@link #lock(String, Work)}
+     */
+    public void lock(String name, LockOptions options, Work work) throws Exception {
+        Arguments.present("work", work);
+        try (var lock = new Lock(transport, tasks, name, Arguments.present("options", options))) {
             lock.run(work);
         }
     }
@@ -315,28 +505,91 @@ public final class Kvorum implements AutoCloseable {
      * Works on one job at a time on a background thread, until {@link #close}. Returns at once.
      *
      * <p>The job is acknowledged when the work returns. After any exception or error, the job is retried and the worker continues.
+     * It pauses between jobs while they keep failing and other workers succeed. For work that returns a future, use
+     * {@link #workAsync(String, AsyncHandler)}.
      *
      * @param queue the name of the queue
      * @param work receives the job
      * @throws ClosedException if the client is closed
      */
     public void work(String queue, Work work) {
-        workBytes(queue, (job, check) -> work.run(new String(job, UTF_8), check));
+        work(queue, Timing.TTL, Arguments.present("handler", work)::run);
     }
 
     /**
-     * Works on jobs as {@link #work} does, with their bytes.
+     * Works on jobs as {@link #work(String, Work)} does, with a TTL, and with the number and attempt of each job.
+     *
+     * @param queue the name of the queue
+     * @param ttl the whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again
+     * @param handler receives the job
+     */
+    public void work(String queue, Duration ttl, Handler<String> handler) {
+        Arguments.present("handler", handler);
+        workBytes(queue, ttl, (job, check) -> handler.run(new String(job, UTF_8), check));
+    }
+
+    /**
+     * Works on jobs as {@link #work(String, Work)} does. A job is acknowledged when its future has succeeded.
+     *
+     * @param queue the name of the queue
+     * @param handler receives the job
+     */
+    public void workAsync(String queue, AsyncHandler<String> handler) {
+        workAsync(queue, Timing.TTL, handler);
+    }
+
+    /**
+     * Works on jobs as {@link #workAsync(String, AsyncHandler)} does, with a TTL.
+     *
+     * @param queue the name of the queue
+     * @param ttl the whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again
+     * @param handler receives the job
+     */
+    public void workAsync(String queue, Duration ttl, AsyncHandler<String> handler) {
+        work(queue, ttl, awaiting(handler));
+    }
+
+    /**
+     * Works on jobs as {@link #work(String, Work)} does, with their bytes.
      *
      * @param queue the name of the queue
      * @param work receives the job
      * @throws ClosedException if the client is closed
      */
     public void workBytes(String queue, BytesWork work) {
-        new Worker(transport, tasks, queue, work).start();
+        workBytes(queue, Timing.TTL, Arguments.present("handler", work)::run);
     }
 
     /**
-     * Interrupts jobs through their checks, and withdraws registrations and reports. It waits up to 10 s for that.
+     * Works on jobs as {@link #work(String, Duration, Handler)} does, with their bytes.
+     *
+     * @param queue the name of the queue
+     * @param ttl the whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again
+     * @param handler receives the job
+     */
+    public void workBytes(String queue, Duration ttl, Handler<byte[]> handler) {
+        new Worker(transport, tasks, queue, ttl, handler).start();
+    }
+
+    /**
+     * Works on jobs as {@link #workAsync(String, Duration, AsyncHandler)} does, with their bytes.
+     *
+     * @param queue the name of the queue
+     * @param ttl the whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again
+     * @param handler receives the job
+     */
+    public void workBytesAsync(String queue, Duration ttl, AsyncHandler<byte[]> handler) {
+        workBytes(queue, ttl, awaiting(handler));
+    }
+
+    private static <T> Handler<T> awaiting(AsyncHandler<T> handler) {
+        Arguments.present("handler", handler);
+        return (job, check) -> Futures.await(handler.run(job, check));
+    }
+
+    /**
+     * Interrupts jobs through their checks, and withdraws registrations and reports. It waits up to 10 s for that, and ends the
+     * client's threads.
      *
      * <p>Call it before an orderly exit, but not after a failure: a rollout treats any other exit as a crash. Afterwards, requests
      * are no longer repeated, and new locks and background work throw a {@link ClosedException}.
@@ -347,6 +600,8 @@ public final class Kvorum implements AutoCloseable {
             tasks.close();
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
+        } finally {
+            transport.close();
         }
     }
 
@@ -361,6 +616,19 @@ public final class Kvorum implements AutoCloseable {
         void run() throws Exception;
     }
 
+    /** A health check with a result. The compiler selects it for each lambda or method that has one. */
+    @FunctionalInterface
+    public interface Health {
+        /**
+         * Checks the program.
+         *
+         * @return false to report a failure, or a {@link Future} or {@link java.util.concurrent.CompletionStage} of the result, for
+         *     which the client waits. Any other result passes
+         * @throws Exception to report a failure
+         */
+        Object check() throws Exception;
+    }
+
     /** The callback that receives a configuration. */
     @FunctionalInterface
     public interface Apply {
@@ -371,6 +639,30 @@ public final class Kvorum implements AutoCloseable {
          * @throws Exception to reject it
          */
         void accept(Folder keys) throws Exception;
+
+        /**
+         * Adapts a callback that returns a future.
+         *
+         * @param apply the callback
+         * @return a callback that waits for the future, and fails with it
+         */
+        static Apply awaiting(AsyncApply apply) {
+            Arguments.present("apply function", apply);
+            return keys -> Futures.await(apply.accept(keys));
+        }
+    }
+
+    /** An {@link Apply} that returns a future. */
+    @FunctionalInterface
+    public interface AsyncApply {
+        /**
+         * Starts to put a version of a folder into use.
+         *
+         * @param keys its content
+         * @return the end of the work
+         * @throws Exception to reject the version
+         */
+        Future<?> accept(Folder keys) throws Exception;
     }
 
     /** Work under a lock or claim. */
@@ -384,6 +676,31 @@ public final class Kvorum implements AutoCloseable {
          * @throws Exception if it fails
          */
         void run(String input, Runnable check) throws Exception;
+
+        /**
+         * Adapts work that returns a future, so that its lock is held until that ends.
+         *
+         * @param work the work
+         * @return work that waits for the future, and fails with it
+         */
+        static Work awaiting(AsyncWork work) {
+            Arguments.present("work", work);
+            return (input, check) -> Futures.await(work.run(input, check));
+        }
+    }
+
+    /** {@link Work} that returns a future. */
+    @FunctionalInterface
+    public interface AsyncWork {
+        /**
+         * Starts the work.
+         *
+         * @param input the fence of the lock, or the job
+         * @param check as for {@link Work#run}
+         * @return the end of the work
+         * @throws Exception if it fails
+         */
+        Future<?> run(String input, Runnable check) throws Exception;
     }
 
     /** Work on the bytes of a job. */
@@ -397,6 +714,138 @@ public final class Kvorum implements AutoCloseable {
          * @throws Exception if it fails
          */
         void run(byte[] job, Runnable check) throws Exception;
+    }
+
+    /**
+     * Work on a job, which can read the job's number and attempt.
+     *
+     * @param <T> text or bytes
+     */
+    @FunctionalInterface
+    public interface Handler<T> {
+        /**
+         * Does the work.
+         *
+         * @param job the job
+         * @param check its claim
+         * @throws Exception if it fails
+         */
+        void run(T job, Claim check) throws Exception;
+    }
+
+    /**
+     * A {@link Handler} that returns a future.
+     *
+     * @param <T> text or bytes
+     */
+    @FunctionalInterface
+    public interface AsyncHandler<T> {
+        /**
+         * Starts the work.
+         *
+         * @param job the job
+         * @param check its claim
+         * @return the end of the work
+         * @throws Exception if it fails
+         */
+        Future<?> run(T job, Claim check) throws Exception;
+    }
+
+    /** The claim of a job. */
+    public interface Claim extends Runnable {
+        /** Throws a {@link LostException} when the work must stop. Call it every 2 s, or every fifth of a shorter TTL. */
+        @Override
+        void run();
+
+        /**
+         * Identifies the job.
+         *
+         * @return its number
+         */
+        long id();
+
+        /**
+         * Tells how often the job has been tried.
+         *
+         * @return 1 for the first attempt
+         */
+        int attempt();
+    }
+
+    /** The value of a key, and the revision of its last change. */
+    public static final class Entry {
+        private final byte[] bytes;
+        private final long revision;
+
+        Entry(byte[] bytes, long revision) {
+            this.bytes = bytes;
+            this.revision = revision;
+        }
+
+        /**
+         * Returns the value as text.
+         *
+         * @return the value
+         */
+        public String value() {
+            return new String(bytes, UTF_8);
+        }
+
+        /**
+         * Returns the value as bytes.
+         *
+         * @return the entry's own array
+         */
+        public byte[] bytes() {
+            return bytes;
+        }
+
+        /**
+         * Returns the revision of the key's last change.
+         *
+         * @return the condition for {@link Kvorum#putIf(String, String, long)} or {@link Kvorum#deleteIf}
+         */
+        public long revision() {
+            return revision;
+        }
+    }
+
+    /** The options of a lock. It is immutable: each method returns a changed copy. */
+    public static final class LockOptions {
+        final Duration ttl;
+        final Duration maxWait;
+
+        /** Creates the defaults: a TTL of 10 s, and an unlimited wait. */
+        public LockOptions() {
+            this(Timing.TTL, ChronoUnit.FOREVER.getDuration());
+        }
+
+        private LockOptions(Duration ttl, Duration maxWait) {
+            Arguments.checkTtl(ttl);
+            Arguments.checkWait(maxWait);
+            this.ttl = ttl;
+            this.maxWait = maxWait;
+        }
+
+        /**
+         * Sets the time after which the lock of a lost holder expires.
+         *
+         * @param ttl whole seconds, from 2 to 86400. Below 10 s, call the check every fifth of it
+         * @return the new options
+         */
+        public LockOptions ttl(Duration ttl) {
+            return new LockOptions(ttl, maxWait);
+        }
+
+        /**
+         * Sets the time after which the wait ends with a {@link BusyException}.
+         *
+         * @param maxWait may be zero
+         * @return the new options
+         */
+        public LockOptions maxWait(Duration maxWait) {
+            return new LockOptions(ttl, maxWait);
+        }
     }
 
     /** A failed request. */

@@ -12,29 +12,37 @@ final class Lock implements AutoCloseable {
     private final Transport transport;
     private final Tasks tasks;
     private final String path;
+    private final Kvorum.LockOptions options;
     private final String ticket = UUID.randomUUID().toString(); // keeps our place in line between requests
     private boolean isPending; // a request has not ended, and may have created the entry
     private Object id; // null until a response has named it
+    private RejectedException busy; // the last response, if others hold the lock
 
-    Lock(Transport transport, Tasks tasks, String name) {
+    Lock(Transport transport, Tasks tasks, String name, Kvorum.LockOptions options) {
         this.transport = transport;
         this.tasks = tasks;
         this.path = Request.pathOf("locks", name);
+        this.options = options;
     }
 
     /** Waits for the lock, and renews it during the work. */
     void run(Kvorum.Work work) throws Exception {
-        Map<String, Object> grant = null;
-        long sent = 0;
-        while (grant == null) {
+        long began = System.nanoTime();
+        long sent;
+        Map<String, Object> grant;
+        while (true) {
             tasks.checkOpen();
             sent = System.nanoTime();
-            grant = request(Timing.WAIT, Timing.RETRY);
-            if (grant == null) tasks.closing.await(INTERVAL.minus(Timing.since(sent)));
+            var left = waitLeft(began);
+            grant = request(Timing.min(left, Timing.WAIT), Timing.min(Timing.max(left, Timing.BRIEF_RETRY), Timing.RETRY));
+            if (grant != null) break;
+            if (waitLeft(began).isZero()) throw new BusyException(busy);
+            tasks.closing.await(Timing.min(INTERVAL.minus(Timing.since(sent)), waitLeft(began)));
         }
         tasks.checkOpen();
         long waitedMillis = grant.containsKey("waited_ms") ? Json.asLong(grant.get("waited_ms")) : 0;
-        try (var hold = Hold.start(transport, tasks.closing, path + "/" + id, sent + TimeUnit.MILLISECONDS.toNanos(waitedMillis))) {
+        long granted = sent + TimeUnit.MILLISECONDS.toNanos(waitedMillis);
+        try (var hold = Hold.start(transport, tasks.closing, path + "/" + id, options.ttl, granted)) {
             work.run(Json.as(String.class, grant.get("fence")), hold::check);
         }
     }
@@ -55,11 +63,15 @@ final class Lock implements AutoCloseable {
         }
     }
 
+    private Duration waitLeft(long began) {
+        return Timing.max(options.maxWait.minus(Timing.since(began)), Duration.ZERO);
+    }
+
     /** Returns the grant, or null if others hold the lock. */
     private Map<String, Object> request(Duration wait, Duration retryFor) throws Kvorum.Failure, InterruptedException {
         isPending = true;
         try {
-            var query = Map.of("ticket", ticket, "ttl", Timing.TTL, "wait", wait);
+            var query = Map.of("ticket", ticket, "ttl", options.ttl, "wait", wait, "owner", ThisProcess.NAME);
             var grant = transport.sendForJson(new Request("POST", path).with(query).retryFor(retryFor));
             isPending = false;
             id = grant.get("id");
@@ -67,7 +79,8 @@ final class Lock implements AutoCloseable {
         } catch (Kvorum.Failure e) {
             isPending = false;
             // With a limit, the name belongs to a semaphore.
-            if (!(e instanceof RejectedException busy) || e.status != 409 || busy.details.containsKey("limit")) throw e;
+            if (!(e instanceof RejectedException rejection) || e.status != 409 || rejection.details.containsKey("limit")) throw e;
+            busy = rejection;
             id = busy.details.get("id");
             return null;
         }

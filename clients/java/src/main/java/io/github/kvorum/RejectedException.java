@@ -3,7 +3,7 @@ package io.github.kvorum;
 import java.util.Map;
 
 /** The server rejected a request, for example for a missing permission. The client does not repeat it. */
-public final class RejectedException extends Kvorum.Failure {
+public sealed class RejectedException extends Kvorum.Failure permits BusyException, ConflictException {
     private static final long serialVersionUID = 1;
 
     /** The fields of the server's error. It is empty if another program has responded. */

@@ -23,6 +23,7 @@ final class Request {
     final String path;
     private final Map<String, Object> query = new LinkedHashMap<>();
     private Duration timeout = Timing.TIMEOUT;
+    final Map<String, String> headers = new LinkedHashMap<>();
     byte[] body = {};
     String key = UUID.randomUUID().toString();
     Duration retryFor = Timing.RETRY;
@@ -46,6 +47,17 @@ final class Request {
     Request with(Map<String, ?> parameters) {
         query.putAll(parameters);
         return this;
+    }
+
+    Request header(String name, String value) {
+        headers.put(name, value);
+        return this;
+    }
+
+    /** Makes a write conditional on the revision of its key, which is 0 if the key does not exist. */
+    Request ifRevision(long revision) {
+        if (revision < 0) throw new IllegalArgumentException("the revision must be that of an entry, or 0 for a key that does not exist");
+        return revision == 0 ? header("If-None-Match", "*") : header("If-Match", "\"" + revision + "\"");
     }
 
     Request body(byte[] body) {

@@ -4,7 +4,7 @@ import java.time.Duration;
 
 /** The client's time limits. */
 final class Timing {
-    /** Until a registration, lock or claim expires. */
+    /** Until a registration expires, and by default a lock or claim. */
     static final Duration TTL = Duration.ofSeconds(10);
 
     /** Of a long poll, which therefore delays {@code close}. */
@@ -26,6 +26,14 @@ final class Timing {
     static final Duration CLOSE = Duration.ofSeconds(10);
 
     private Timing() {}
+
+    static Duration min(Duration a, Duration b) {
+        return a.compareTo(b) < 0 ? a : b;
+    }
+
+    static Duration max(Duration a, Duration b) {
+        return a.compareTo(b) > 0 ? a : b;
+    }
 
     /** Returns the time that has passed since a value of {@link System#nanoTime}. */
     static Duration since(long nanoTime) {

@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.stream.Collectors.joining;
 
 import java.net.URI;
-import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse;
@@ -16,10 +15,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import javax.net.ssl.SSLContext;
 
@@ -27,8 +23,7 @@ import javax.net.ssl.SSLContext;
 final class Transport {
     private static final Set<Integer> TRANSIENT = Set.of(502, 503, 504);
 
-    private final ExecutorService threads = Executors.newCachedThreadPool(task -> Tasks.daemon("requests", task));
-    private final HttpClient http;
+    private final Connections connections;
     private final String root;
     private final String authorization; // null without a user
     private final Event closing;
@@ -37,8 +32,7 @@ final class Transport {
         if (!url.matches("(?i)https?://.+") || URI.create(url).getHost() == null) {
             throw new IllegalArgumentException("the URL must have a scheme and a host, as in http://127.0.0.1:23790");
         }
-        var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY).executor(threads);
-        this.http = (tls == null ? builder : builder.sslContext(tls)).build();
+        this.connections = new Connections(tls);
         this.root = url.replaceFirst("/$", "") + "/api/v1/";
         this.authorization = user == null || user.isEmpty() ? null : "Basic " + Base64.getEncoder().encodeToString(user.getBytes(UTF_8));
         this.closing = closing;
@@ -56,6 +50,10 @@ final class Transport {
         return Json.parseObject(send(request).body());
     }
 
+    void close() {
+        connections.close();
+    }
+
     private <T> HttpResponse<T> send(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
         var cancel = request.isFinal ? new Event() : closing;
         long began = System.nanoTime();
@@ -69,29 +67,22 @@ final class Transport {
         }
     }
 
-    /**
-     * Sends a request once. HttpClient's own timeout does not cover the body of a response, and its sendAsync delivers responses
-     * through the common ForkJoinPool, which the application may occupy. So a thread of this client calls send, and is
-     * interrupted after the timeout.
-     */
     private <T> HttpResponse<T> attempt(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();
         var message = HttpRequest.newBuilder(URI.create(root + request.target()))
             .method(request.method, BodyPublishers.ofByteArray(request.body))
             .header("Idempotency-Key", request.key);
+        request.headers.forEach(message::header);
         if (authorization != null) message.header("Authorization", authorization);
         var timeout = request.attemptTimeout();
-        var exchange = threads.submit(() -> http.send(message.build(), handler));
         try {
-            var response = exchange.get(timeout.toMillis(), TimeUnit.MILLISECONDS);
+            var response = connections.exchange(message.build(), handler, timeout);
             if (response.statusCode() >= 300) throw failure(request, response);
             return response;
         } catch (ExecutionException e) {
             throw new UnavailableException(0, request + ": " + e.getCause(), e.getCause());
         } catch (TimeoutException e) {
             throw new UnavailableException(0, request + ": no response within " + timeout.toSeconds() + " s", e);
-        } finally {
-            exchange.cancel(true);
         }
     }
 

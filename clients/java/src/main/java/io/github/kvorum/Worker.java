@@ -1,5 +1,6 @@
 package io.github.kvorum;
 
+import java.net.http.HttpHeaders;
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
@@ -12,19 +13,39 @@ import java.util.concurrent.TimeUnit;
  *
  * <p>A take whose response is lost may have claimed a job, which would expire and lose an attempt. So the worker sends the same
  * idempotency key until it receives a response, which then has that claim.
+ *
+ * <p>A broken worker fails faster than healthy ones succeed, and would use up the attempts of most jobs. The server recognizes it by
+ * the streak that each release passes on to the next, and then asks for a pause.
  */
 final class Worker {
+    private static final String NEW_STREAK = "new";
+
+    private record Attempt(long id, int attempt, Hold hold) implements Kvorum.Claim {
+        @Override
+        public void run() {
+            hold.check();
+        }
+    }
+
     private final Transport transport;
     private final Tasks tasks;
     private final String path;
-    private final Kvorum.BytesWork work;
-    private String pendingKey; // of a take without a response, or null
+    private final Duration ttl;
+    private final Kvorum.Handler<byte[]> handler;
 
-    Worker(Transport transport, Tasks tasks, String queue, Kvorum.BytesWork work) {
+    // Owned by the task's thread.
+    private String pendingKey; // of a take without a response, or null
+    private String streak = NEW_STREAK;
+    private boolean isPausing;
+
+    Worker(Transport transport, Tasks tasks, String queue, Duration ttl, Kvorum.Handler<byte[]> handler) {
+        Arguments.checkQueue(queue);
+        Arguments.checkTtl(ttl);
         this.transport = transport;
         this.tasks = tasks;
         this.path = Request.pathOf("queues", queue);
-        this.work = work;
+        this.ttl = ttl;
+        this.handler = Arguments.present("handler", handler);
     }
 
     void start() {
@@ -42,7 +63,7 @@ final class Worker {
     }
 
     private Request take() {
-        return new Request("POST", path + "/take").with("ttl", Timing.TTL).key(pendingKey);
+        return new Request("POST", path + "/take").with("ttl", ttl).with("worker", ThisProcess.NAME).key(pendingKey);
     }
 
     private void process(Request take) throws Kvorum.Failure, InterruptedException {
@@ -53,33 +74,61 @@ final class Worker {
         if (receipt.isEmpty()) return;
         var claim = path + "/claims/" + receipt.get();
         long granted = sent + TimeUnit.MILLISECONDS.toNanos(job.headers().firstValueAsLong("Kvorum-Waited-Ms").orElse(0));
-        Optional<String> failure;
+        long id = job.headers().firstValueAsLong("Kvorum-Job").orElse(0);
+        int attempt = (int) job.headers().firstValueAsLong("Kvorum-Attempt").orElse(0);
+        Optional<Throwable> failure;
         boolean interrupted;
-        try (var hold = Hold.start(transport, tasks.closing, claim, granted)) {
-            failure = Tasks.failureOf(() -> work.run(job.body(), hold::check));
+        try (var hold = Hold.start(transport, tasks.closing, claim, ttl, granted)) {
+            failure = Tasks.failureOf(() -> handler.run(job.body(), new Attempt(id, attempt, hold)));
             interrupted = tasks.closing.isSet();
         } catch (Kvorum.Failure | LostException e) { // the job has not started
-            failure = Optional.of(e.getMessage());
+            failure = Optional.of(e);
             interrupted = true;
         }
-        if (failure.isPresent()) {
-            Tasks.warn("job " + job.headers().firstValue("Kvorum-Job").orElse("") + " of " + path + " failed: " + failure.get());
-            report(new Request("POST", claim + "/release").with("error", failure.get()).with("interrupted", interrupted));
-        } else {
+        if (failure.isEmpty()) {
+            streak = NEW_STREAK;
+            isPausing = false;
             report(new Request("DELETE", claim));
+            return;
+        }
+        var subject = "job " + id + " of " + path + " failed";
+        var text = Tasks.describe(failure.get());
+        var release = new Request("POST", claim + "/release").with("error", text).with("interrupted", interrupted);
+        if (interrupted) {
+            Tasks.warn(subject + ": " + text);
+            report(release);
+        } else {
+            Tasks.warn(subject, failure.get());
+            var released = report(release.header("Kvorum-Streak", streak));
+            if (released.isPresent()) extendStreak(released.get());
         }
     }
 
-    /** Ends a claim. A claim outlasts an outage of the cluster, so the retries continue until the client closes. */
-    private void report(Request result) throws Kvorum.Failure, InterruptedException {
+    private void extendStreak(HttpHeaders released) throws InterruptedException {
+        streak = released.firstValue("Kvorum-Streak").filter(value -> !value.isEmpty()).orElse(NEW_STREAK);
+        long pauseMillis = released.firstValueAsLong("Kvorum-Pause-Ms").orElse(0);
+        if (pauseMillis > 0 && !isPausing) {
+            Tasks.warn("the worker of " + path + ": several jobs have failed in a row while other workers succeed; "
+                + "pausing between jobs until one succeeds");
+        }
+        isPausing = pauseMillis > 0;
+        tasks.closing.await(Duration.ofMillis(pauseMillis));
+    }
+
+    /**
+     * Ends a claim, and returns the headers of the response unless that is a rejection. A claim outlasts an outage of the cluster, so
+     * the retries continue until the client closes.
+     */
+    private Optional<HttpHeaders> report(Request result) throws Kvorum.Failure, InterruptedException {
         try {
             try {
-                transport.send(result.retryFor(ChronoUnit.FOREVER.getDuration()));
+                return Optional.of(transport.send(result.retryFor(ChronoUnit.FOREVER.getDuration())).headers());
             } catch (UnavailableException e) {
-                transport.send(result.asFinal());
+                return Optional.of(transport.send(result.asFinal()).headers());
             }
         } catch (RejectedException e) {
-            Tasks.warn("the result of a job was not confirmed, so it may run again: " + e.getMessage());
+            Tasks.logFailure("the result of a job was not confirmed, so it may run again", e);
+            return Optional.empty();
         }
     }
 }
