@@ -1,21 +1,25 @@
 import json
 import os
 import ssl
+import threading
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import Any, overload
 
-from ._errors import RejectedError
+from . import _checks, _keys
+from ._callbacks import blocking
 from ._folder import Folder
 from ._follower import Follower
+from ._keys import Entry
 from ._lock import Lock, hold_lock
+from ._registration import Registration
 from ._resolver import Resolver
 from ._tasks import Tasks
-from ._timing import BRIEF_RETRY, RETRY, TTL
+from ._timing import RETRY, TTL
 from ._transport import Response, Transport, bytes_of, path_of
-from ._worker import Worker
+from ._worker import Claim, Worker
 
 
 class Client:
@@ -23,6 +27,11 @@ class Client:
 
     Requests are repeated for 30 s while the cluster is unavailable, and then raise UnavailableError. Other failures raise
     RejectedError. Text is sent as UTF-8. Background work runs on daemon threads, and logs its failures to the logger "kvorum".
+
+    A callback is done when it returns, or when the concurrent.futures.Future that it returns is done. One that is asynchronous or
+    a generator is refused with TypeError; use kvorum.aio.Client for coroutines.
+
+    A forked child can use its parent's client. follow, register and resolve continue there, but locks and workers do not.
 
     Args:
         url: The address of a local proxy, which fails over between the members.
@@ -32,7 +41,7 @@ class Client:
 
     def __init__(self, url: str, user: str | None = None, *, ssl_context: ssl.SSLContext | None = None) -> None:
         self._tasks = Tasks()
-        self._transport = Transport(url, user, ssl_context, self._tasks.closing)
+        self._transport = Transport(url, user, ssl_context, self._tasks)
         self._resolver = Resolver(self._transport, self._tasks)
 
     def call(self, method: str, path: str, body: bytes | str | None = None, retry_for: float = RETRY, **query: Any) -> Response:
@@ -51,27 +60,37 @@ class Client:
 
     def get(self, key: str | bytes, *, encoding: str | None = None) -> bytes | str | None:
         """Return the value of a key, or None if it does not exist. With an encoding, return it as text."""
-        try:
-            value = self.call("GET", "kv", key=key).body
-        except RejectedError as error:
-            if error.status == 404 and error.details:  # without details, the server has no such route
-                return None
-            raise
-        return value.decode(encoding) if encoding else value
+        if (entry := self.entry(key)) is None:
+            return None
+        return entry.value.decode(encoding) if encoding else entry.value
 
-    def put(self, key: str | bytes, value: bytes | str, *, ttl: int | None = None, fence: str | None = None) -> int:
+    def entry(self, key: str | bytes) -> Entry | None:
+        """Return the value of a key with its revision, or None if it does not exist."""
+        return _keys.read(self._transport, key)
+
+    def put(
+        self,
+        key: str | bytes,
+        value: bytes | str,
+        *,
+        ttl: int | None = None,
+        fence: str | None = None,
+        if_revision: int | None = None,
+    ) -> int:
         """Write a key, and return the revision.
 
         Args:
             ttl: The seconds after which the key expires, unless it is written again.
             fence: The fence of a lock. If that is no longer held, the write is rejected with status 412. It excludes ttl.
+            if_revision: Write only if the key still has the revision from entry, or for 0, if it does not exist. Otherwise, raise
+                ConflictError, or with a fence, RejectedError.
         """
-        response = self.call("PUT", "kv" if fence is None else "fenced", bytes_of(value), key=key, ttl=ttl, fence=fence)
+        response = _keys.write(self._transport, "PUT", {"key": key, "ttl": ttl, "fence": fence}, bytes_of(value), if_revision)
         return int(json.loads(response.body)["revision"])
 
-    def delete(self, key: str | bytes) -> bool:
-        """Delete a key, and return whether it existed."""
-        return bool(json.loads(self.call("DELETE", "kv", key=key).body)["deleted"])
+    def delete(self, key: str | bytes, *, if_revision: int | None = None) -> bool:
+        """Delete a key, and return whether it existed. if_revision works as for put."""
+        return bool(json.loads(_keys.write(self._transport, "DELETE", {"key": key}, None, if_revision).body)["deleted"])
 
     def enqueue(
         self, queue: str, job: bytes | str, *, delay: int | None = None, attempts: int | None = None, id: str | None = None
@@ -96,31 +115,50 @@ class Client:
         cache: str | os.PathLike[str],
         apply: Callable[[Folder], object],
         health: Callable[[], object] = lambda: None,
+        *,
+        tags: Iterable[str] = (),
     ) -> None:
         """Pass each version of a folder to apply until close(), and take part in its rollouts. Return once a version is in use.
 
-        Both functions run on a background thread, and together must take less than 5 s. An exception from either reports a
-        failure, which ends a rollout.
+        Both functions run on a background thread, and together must take less than 5 s. An exception from either, or False
+        from health, reports a failure, which ends a rollout.
 
         Args:
             prefix: The folder, which ends with a slash.
-            machine: The name of this process in reports. No other process may use it.
-            cache: A file of this process, from which it starts during an outage.
+            machine: The name of this machine in reports. The processes of a service may share it, if they use the same proxy.
+            cache: A file from which the program starts during an outage. Those processes may share it too.
             apply: Puts the keys into use.
             health: Runs after each change, which may be before follow returns. It then runs every second while the change is a
                 candidate, or until it passes.
+            tags: By these, a stage of a rollout can select the machine.
         """
-        Follower(self._transport, self._tasks, prefix, machine, os.path.abspath(cache), apply, health).start()
+        self._follower(prefix, machine, cache, apply, health, tags).start()
 
-    def register(self, service: str, instance: str, addr: str) -> None:
-        """Keep an instance with the address HOST:PORT registered until close(). Return at once."""
-        path = path_of("services", service, instance)
-        self._tasks.repeat(
-            f"the registration of {path}",
-            lambda: self._transport.send("PUT", path, {"addr": addr, "ttl": TTL}, retry_for=BRIEF_RETRY),
-            interval=TTL / 3,
-            last=lambda: self._transport.send_final("DELETE", path),
-        )
+    def _follower(
+        self,
+        prefix: str,
+        machine: str,
+        cache: str | os.PathLike[str],
+        apply: Callable[[Folder], object],
+        health: Callable[[], object],
+        tags: Iterable[str],
+    ) -> Follower:
+        _checks.check_folder(prefix)
+        _checks.check_machine(machine)
+        apply, health, tags = blocking("apply", apply), blocking("health", health), _checks.machine_tags(tags)
+        return Follower(self._transport, self._tasks, prefix, machine, os.path.abspath(cache), apply, health, tags)
+
+    def register(self, service: str, instance: str, addr: str, *, tags: Iterable[str] = ()) -> None:
+        """Keep an instance with the address HOST:PORT registered until close(). Return at once.
+
+        Several processes of a machine may register the same instance, which the last one then withdraws. The names consist of
+        lowercase letters, digits and hyphens. An invalid argument raises ValueError.
+        """
+        _checks.check_label("service", service)
+        _checks.check_label("instance", instance)
+        if addr is not None:
+            _checks.check_address(addr)
+        Registration(self._transport, service, instance, addr, _checks.instance_tags(tags)).start(self._tasks)
 
     def resolve(self, service: str) -> list[str]:
         """Return the addresses of a service's healthy instances, or the last known ones during an outage.
@@ -129,20 +167,33 @@ class Client:
         """
         return self._resolver.resolve(service)
 
-    def lock(self, name: str) -> AbstractContextManager[Lock]:
+    def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None) -> AbstractContextManager[Lock]:
         """Return a context manager that waits for a lock, renews it, and releases it.
 
         close() ends the wait with ClosedError.
-        """
-        return hold_lock(self._transport, self._tasks, name)
 
-    def work(self, queue: str, handle: Callable[[bytes, Callable[[], None]], object]) -> None:
+        Args:
+            ttl: The seconds after which the lock expires if this process stops renewing it.
+            wait: The seconds after which BusyError is raised if others still hold the lock. It may be 0; None sets no limit.
+        """
+        return self._lock(name, ttl, wait, None)
+
+    def _lock(self, name: str, ttl: int, wait: float | None, abandoned: threading.Event | None) -> AbstractContextManager[Lock]:
+        _checks.check_wait(wait)
+        return hold_lock(self._transport, self._tasks, name, _checks.check_ttl(ttl), wait, abandoned)
+
+    def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> None:
         """Call handle(job, check) for one job at a time on a background thread, until close(). Return at once.
 
         check raises LostError when the work must stop; call it at least every 2 s. The job is acknowledged when handle returns.
-        After any exception, including SystemExit, the job is retried and the worker continues.
+        After any exception, including SystemExit, the job is retried and the worker continues. check.id is the job's number, and
+        check.attempt counts its attempts.
+
+        Args:
+            ttl: The seconds after which another worker gets the job if this process stops renewing its claim.
         """
-        Worker(self._transport, self._tasks, queue, handle).start()
+        _checks.check_queue(queue)
+        Worker(self._transport, self._tasks, queue, blocking("handle", handle), _checks.check_ttl(ttl)).start()
 
     def close(self) -> None:
         """Interrupt jobs, and withdraw registrations and reports. Wait up to 10 s for that.
@@ -158,5 +209,5 @@ class Client:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         """Close the client. After a failure, keep its reports, so that a rollout notices the crash."""
-        self._tasks.crashed = bool(error.code) if isinstance(error, SystemExit) else isinstance(error, Exception)
+        self._tasks.begin_close(error)
         self.close()

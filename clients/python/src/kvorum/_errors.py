@@ -26,6 +26,14 @@ class RejectedError(Error):
     """The server rejected a request, for example for a missing permission. The client does not repeat it."""
 
 
+class ConflictError(RejectedError):
+    """A write with if_revision has changed nothing, because the key has another revision."""
+
+
+class BusyError(RejectedError):
+    """A lock was not acquired within the limit of the wait."""
+
+
 class LostError(RuntimeError):
     """The work under a lock or claim must stop, because it may expire, has ended, or the client is closing."""
 

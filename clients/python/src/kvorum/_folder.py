@@ -1,5 +1,6 @@
 import json
 import os
+import tempfile
 from base64 import b64decode
 from dataclasses import dataclass
 
@@ -34,11 +35,17 @@ class Content:
 
     def save(self, path: str) -> None:
         """Replace a file atomically. Only its owner can read it, because a configuration may contain secrets."""
-        with open(path + ".new", "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.write(self.raw)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(path + ".new", path)
+        directory, name = os.path.split(path)
+        descriptor, temporary = tempfile.mkstemp(".new", name + ".", directory)  # other processes may share the cache
+        try:
+            with open(descriptor, "wb") as file:
+                file.write(self.raw)
+                file.flush()
+                os.fsync(file.fileno())
+            os.replace(temporary, path)
+        except OSError:
+            os.unlink(temporary)
+            raise
 
     def folder(self) -> Folder:
         """Return a new copy of the keys, which the application may change."""

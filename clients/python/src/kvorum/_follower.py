@@ -1,13 +1,20 @@
-import os
 import threading
+import time
 import uuid
 from collections.abc import Callable
 
-from ._errors import RejectedError
+from ._cache import Cache
+from ._callbacks import UnfinishedError
+from ._errors import RejectedError, describe
 from ._folder import Content, Folder
-from ._tasks import Tasks, failure_of, log
-from ._timing import BRIEF_RETRY, WAIT
+from ._process import Sibling, is_helper
+from ._tasks import Finished, Task, Tasks, failure_of, log
+from ._timing import BRIEF_RETRY, FORK, WAIT
 from ._transport import Transport
+
+
+class _Unhealthy(Exception):
+    """A health check has returned False."""
 
 
 class Follower:
@@ -21,6 +28,9 @@ class Follower:
     - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
     - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
       rejects nor confirms the content.
+
+    Each process of a service has a follower of its own, and the server confirms only what all of them have confirmed. A forked
+    child continues with its parent's content. The server does not know it at first, so the parent delays its own confirmation.
     """
 
     def __init__(
@@ -32,44 +42,66 @@ class Follower:
         cache: str,
         apply: Callable[[Folder], object],
         health: Callable[[], object],
+        tags: list[str],
     ) -> None:
         self._transport = transport
         self._tasks = tasks
-        self._identity = {"prefix": prefix, "machine": machine, "process": str(uuid.uuid4())}
-        self._cache = cache
+        self._name = f"the folder {prefix}"
+        self._identity = {"prefix": prefix, "machine": machine, "process": str(uuid.uuid4()), "tag": tags}
         self._apply = apply
         self._health = health
         self._configured = threading.Event()
+        self._fatal: BaseException | None = None  # why no version will ever be in use
 
         # Owned by the task's thread.
+        self._sibling = Sibling()
+        self._cache = Cache(cache)
         self._started = False
         self._base: Content | None = None  # the last content that was applied, and was not a candidate
         self._seen: Content | None = None  # the content that the next poll reports on
         self._in_use = False  # of that content
         self._healthy = False
+        self._changing = False  # the application may have other content than these fields say
         self._failure: dict[str, object] = {}  # the parameters that report it
         self._reported: dict[str, object] = {}  # by the previous poll
         self._interrupted = False  # a callback has failed while the client was closing
 
-    def start(self) -> None:
-        """Return once a version is in use."""
-        self._tasks.repeat(f"the folder {self._identity['prefix']}", self._step, last=self._withdraw)
+    def start(self, *, resumes: bool = True) -> None:
+        """Return once a version is in use. resumes says whether the callbacks can run in a forked child."""
+        resume = self._resume if resumes else self._refuse_to_resume
+        self._tasks.start(Task(self._name, self._step, last=self._withdraw, resume=resume, subject=self._name))
         while not self._configured.wait(0.1):
+            if self._fatal:
+                raise self._fatal
             self._tasks.check_open()
+
+    def _resume(self) -> bool:
+        self._sibling.forked()
+        self._configured = threading.Event()  # a thread of the parent may have held its lock
+        self._configured.set()
+        self._started = True
+        if self._changing:
+            self._seen, self._base, self._in_use = None, None, False
+        return True
+
+    def _refuse_to_resume(self) -> bool:
+        if not is_helper():
+            log.error("%s: a forked child lacks its event loop; call follow in each process", self._name)
+        return False
 
     def _step(self) -> None:
         if not self._started:
             self._started = True
-            if failure := failure_of(self._start_from_cache):
-                log.warning("starting without a cached configuration: %s", failure)
+            if (failure := failure_of(self._start_from_cache)) is not None:
+                log.warning("starting without a cached configuration: %s", describe(failure))
         try:
             self._adopt(self._poll())
         finally:
             self._check_health()
+            self._cache.flush()
 
     def _start_from_cache(self) -> None:
-        if os.path.exists(self._cache):
-            cached = Content.load(self._cache)
+        if cached := self._cache.load():
             self._apply(cached.folder())
             self._base = cached
             self._configured.set()
@@ -79,29 +111,53 @@ class Follower:
 
     def _poll(self) -> Content:
         self._reported = self._report()
-        query = {**self._reported, "wait": 1 if self._needs_check() else WAIT}
+        is_idle = not self._needs_check()
+        query = {**self._reported, "wait": WAIT if is_idle else 1}
+        headers = {**self._sibling.headers(), "Prefer": "return=minimal"}
         try:
-            return Content.parse(self._transport.send("POST", "folder", query, retry_for=BRIEF_RETRY).body)
+            response = self._transport.send("POST", "folder", query, headers=headers, retry_for=BRIEF_RETRY, abortable=is_idle)
         except RejectedError as error:
+            if error.status == 400:
+                self._give_up(error)
             if error.status != 409 or not self._base:
                 raise
             log.warning("keeping the configuration: %s", error)  # the store has lost the folder
             return self._base
+        self._sibling.note(response)
+        return self._seen if self._seen and not response.body else Content.parse(response.body)
+
+    def _give_up(self, error: BaseException) -> None:
+        """If start still waits, make it raise an error, and end the task."""
+        if not self._configured.is_set():
+            self._fatal = error
+            raise Finished
 
     def _adopt(self, content: Content) -> None:
         if self._base and not self._seen:
             # The first poll only announces the process. The second has the cached version, which reveals a lost store.
             self._seen, self._in_use = self._base, True
-        elif not self._seen or content.version != self._seen.version or not (self._in_use or content.candidate):
-            self._seen, self._healthy, self._failure = content, False, {}
-            if failure := failure_of(lambda: self._apply(content.folder())):
-                self._fail("failed", failure)
-                self._revert()
-                return
-            self._in_use = True
-            if not content.candidate:
-                self._base = content
-            self._configured.set()
+        elif not self._seen or content.version != self._seen.version:
+            self._failure = {}
+            self._change(content)
+        elif not (self._in_use or content.candidate):
+            self._change(content)
+
+    def _change(self, content: Content) -> None:
+        self._changing = True
+        self._seen, self._healthy = content, False
+        if (failure := failure_of(lambda: self._apply(content.folder()))) is not None:
+            if isinstance(failure, UnfinishedError):
+                self._give_up(failure)
+            self._fail("failed", failure)
+            self._revert()
+            return
+        self._in_use, self._failure = True, {}
+        if not content.candidate:
+            self._base = content
+        self._changing = False
+        self._configured.set()
+        # Until then, the server may not know a child that was forked with the previous content.
+        self._tasks.closing.wait(max(0, self._tasks.last_fork + 3 * FORK - time.monotonic()))
 
     def _needs_check(self) -> bool:
         return self._seen is not None and self._in_use and (self._seen.candidate or not self._healthy)
@@ -109,31 +165,35 @@ class Follower:
     def _check_health(self) -> None:
         if not self._seen or not self._needs_check():
             return
-        if failure := failure_of(self._health):
+        if (failure := failure_of(self._require_health)) is not None:
             self._fail("broken", failure)
             if self._seen.candidate:
                 self._revert()
             return
         self._healthy, self._failure = True, {}
         if not self._seen.candidate:
-            try:
-                self._seen.save(self._cache)
-            except OSError as error:
-                log.warning("cannot cache the configuration: %s", error)
+            self._cache.set(self._seen)
 
-    def _fail(self, verdict: str, failure: str) -> None:
+    def _require_health(self) -> None:
+        if self._health() is False:
+            raise _Unhealthy
+
+    def _fail(self, verdict: str, failure: BaseException) -> None:
         self._interrupted = self._tasks.closing.is_set()
-        if failure != self._failure.get("error") and not self._interrupted:
-            log.warning("rejected the configuration: %s", failure)
-        self._failure = {verdict: True, "error": failure}
+        is_result = isinstance(failure, _Unhealthy)
+        text = "the health check returned false" if is_result else describe(failure)
+        if text != self._failure.get("error") and not self._interrupted:
+            log.warning("rejected the configuration: %s", text, exc_info=None if is_result else failure)
+        self._failure = {verdict: True, "error": text}
 
     def _revert(self) -> None:
-        self._in_use = False
+        self._changing, self._in_use = True, False
         base = self._base
-        if base and (failure := failure_of(lambda: self._apply(base.folder()))):
-            log.warning("cannot restore the configuration: %s", failure)
+        if base and (failure := failure_of(lambda: self._apply(base.folder()))) is not None and not self._interrupted:
+            log.warning("cannot restore the configuration: %s", describe(failure), exc_info=failure)
+        self._changing = False
 
     def _withdraw(self) -> None:
-        if not self._tasks.crashed:
+        if not self._tasks.crashed and not isinstance(self._fatal, RejectedError):
             report = self._reported if self._interrupted else self._report()
-            self._transport.send_final("POST", "folder", {**report, "stopping": True})
+            self._transport.send_final("POST", "folder", {**report, "stopping": True}, headers=self._sibling.headers())

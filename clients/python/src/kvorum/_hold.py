@@ -1,12 +1,12 @@
+import os
 import threading
 import time
 
 from ._errors import Error, LostError
-from ._timing import TTL
+from ._timing import TIMEOUT
 from ._transport import Transport
 
-_PERIOD = TTL / 10  # between renewals
-_RESERVE = 3  # seconds before the expiry in which the work must stop
+_RESERVE = 3  # seconds before the expiry in which the work must stop; less for a TTL below 10 s
 
 
 class Hold:
@@ -16,17 +16,21 @@ class Hold:
     when it receives a renewal. The holder counts from when it sent the last successful one, which is earlier.
     """
 
-    def __init__(self, transport: Transport, closing: threading.Event, path: str, granted: float) -> None:
+    def __init__(self, transport: Transport, closing: threading.Event, path: str, ttl: int, granted: float) -> None:
         """granted is the earliest time.monotonic() at which the TTL may have begun."""
         self._transport = transport
         self._closing = closing
         self._path = path
+        self._ttl = ttl
+        self._pid = os.getpid()
         self._renewed = granted
         self._loss: str | None = None  # it is final
         self._done = threading.Event()
 
     def __enter__(self) -> "Hold":
-        if (now := time.monotonic()) - self._renewed > TTL / 4:  # the request for it was repeated, or has moved between members
+        if (
+            now := time.monotonic()
+        ) - self._renewed > self._ttl / 4:  # the request for it was repeated, or has moved between members
             self._transport.send("PUT", self._path)
             self._renewed = now
         self.check()
@@ -34,23 +38,27 @@ class Hold:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._done.set()
+        if os.getpid() == self._pid:
+            self._done.set()
 
     def check(self) -> None:
         """Raise LostError if the work must stop."""
+        if os.getpid() != self._pid:
+            self._loss = "it belongs to the process that has forked this one"
         if self._closing.is_set():
             self._loss = self._loss or "the client is closing"
-        if time.monotonic() - self._renewed > TTL - _RESERVE:
+        if time.monotonic() - self._renewed > self._ttl - min(_RESERVE, 0.3 * self._ttl):
             self._loss = self._loss or "it was not renewed in time"
         if self._loss:
             raise LostError(f"no longer holding {self._path}: {self._loss}")
 
     def _renew(self) -> None:
-        sent = self._renewed
-        while not self._done.wait(sent + _PERIOD - time.monotonic()):
+        sent, period = self._renewed, self._ttl / 10
+        while not self._done.wait(sent + period - time.monotonic()):
             sent = time.monotonic()
             try:
-                self._transport.send("PUT", self._path, retry_for=0, timeout=TTL / 3)  # leaves time for another attempt
+                # The timeout leaves time for another attempt.
+                self._transport.send("PUT", self._path, retry_for=0, timeout=min(self._ttl / 3, TIMEOUT))
                 self._renewed = sent
             except Error as error:
                 if error.status == 410:

@@ -1,14 +1,18 @@
 import json
+import math
+import os
+import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
-from ._errors import Error, RejectedError
+from ._errors import BusyError, ClosedError, Error, RejectedError
 from ._hold import Hold
+from ._process import process_name
 from ._tasks import Tasks
-from ._timing import TTL, WAIT
+from ._timing import WAIT
 from ._transport import Transport, path_of
 
 
@@ -25,12 +29,16 @@ class Lock(NamedTuple):
 
 
 @contextmanager
-def hold_lock(transport: Transport, tasks: Tasks, name: str) -> Iterator[Lock]:
+def hold_lock(
+    transport: Transport, tasks: Tasks, name: str, ttl: int, wait: float | None, abandoned: threading.Event | None
+) -> Iterator[Lock]:
+    """Acquire a lock, and release it after the block. Setting abandoned ends the wait, as closing the client does."""
     tasks.check_open()
-    path = path_of("locks", name)
-    entry = {"ticket": str(uuid.uuid4()), "ttl": TTL}  # the ticket keeps our place in line between requests
+    path, pid = path_of("locks", name), os.getpid()
+    # The ticket keeps our place in line between requests.
+    entry = {"ticket": str(uuid.uuid4()), "ttl": ttl, "owner": process_name()}
     try:
-        grant, sent = _acquire(transport, tasks, path, entry)
+        grant, sent = _acquire(transport, tasks, path, entry, math.inf if wait is None else wait, abandoned)
     except Error:
         raise
     except BaseException:  # such as ClosedError and KeyboardInterrupt
@@ -39,26 +47,36 @@ def hold_lock(transport: Transport, tasks: Tasks, name: str) -> Iterator[Lock]:
         raise
     holder = f"{path}/{grant['id']}"
     try:
-        with Hold(transport, tasks.closing, holder, sent + grant.get("waited_ms", 0) / 1000) as hold:
+        with Hold(transport, tasks.closing, holder, ttl, sent + grant.get("waited_ms", 0) / 1000) as hold:
             yield Lock(grant["fence"], hold.check)
     finally:
-        with suppress(Error):  # the lock then expires
-            transport.send_final("DELETE", holder)
+        if os.getpid() == pid:  # a forked child must not release its parent's lock
+            with suppress(Error):  # the lock then expires
+                transport.send_final("DELETE", holder)
 
 
-def _acquire(transport: Transport, tasks: Tasks, path: str, entry: dict[str, Any]) -> tuple[Any, float]:
+def _acquire(
+    transport: Transport, tasks: Tasks, path: str, entry: dict[str, Any], wait: float, abandoned: threading.Event | None
+) -> tuple[Any, float]:
     """Return the grant, and when the request for it was sent."""
-    while True:
+    deadline = time.monotonic() + wait
+    while not (abandoned and abandoned.is_set()):
         sent = time.monotonic()
+        milliseconds = math.ceil(1000 * min(WAIT, max(0, deadline - sent)))
         try:
-            grant = json.loads(transport.send("POST", path, {**entry, "wait": WAIT}).body)
+            grant = json.loads(transport.send("POST", path, {**entry, "wait": f"{milliseconds}ms"}).body)
             tasks.check_open()
             return grant, sent
         except RejectedError as error:
             if error.status != 409 or "limit" in error.details:  # with a limit, the name belongs to a semaphore
                 raise
-        tasks.closing.wait(sent + 0.5 - time.monotonic())
+            if time.monotonic() >= deadline:
+                with suppress(Error):  # the place in line then expires
+                    _remove_waiter(transport, path, error.details)
+                raise BusyError(error.status, str(error), error.details) from None
+        tasks.closing.wait(min(sent + 0.5, deadline) - time.monotonic())
         tasks.check_open()
+    raise ClosedError("the wait for the lock was cancelled")
 
 
 def _leave_line(transport: Transport, path: str, entry: dict[str, Any]) -> None:
@@ -67,5 +85,9 @@ def _leave_line(transport: Transport, path: str, entry: dict[str, Any]) -> None:
         waiter = json.loads(transport.send("POST", path, entry, retry_for=0).body)
     except RejectedError as error:
         waiter = error.details
+    _remove_waiter(transport, path, waiter)
+
+
+def _remove_waiter(transport: Transport, path: str, waiter: dict[str, Any]) -> None:
     if "id" in waiter:
         transport.send_final("DELETE", f"{path}/{waiter['id']}")

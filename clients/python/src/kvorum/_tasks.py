@@ -1,69 +1,177 @@
+import atexit
 import logging
+import os
+import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable
+from dataclasses import dataclass
 
-from ._errors import ClosedError, describe
-from ._timing import CLOSE
+from ._errors import ClosedError, Error, UnavailableError, describe
+from ._timing import CLOSE, FORK
 
 log = logging.getLogger("kvorum")
 
 
+class Finished(Exception):
+    """Ends the task whose step raises it."""
+
+
+@dataclass(frozen=True)
+class Task:
+    """Background work. step is called at most once in each interval until close(), and then last, so that no step can undo it.
+
+    Attributes:
+        last: close() waits only for the tasks that have one.
+        resume: Prepares the task to continue in a forked child, and returns whether it does. Without it, the task never does.
+        subject: A child that starts a task with the same subject, with any client, ends the one that it has inherited.
+    """
+
+    name: str
+    step: Callable[[], object]
+    interval: float = 0
+    last: Callable[[], object] | None = None
+    resume: Callable[[], bool] | None = None
+    subject: str = ""
+
+
 class Tasks:
-    """The client's background work. Each task has its own thread, so the application's thread pools cannot delay it."""
+    """The client's background work. Each task has its own thread, so the application's thread pools cannot delay it.
+
+    A forked child has the client's state, but none of the threads that keep it current. So it starts them again, for the tasks
+    that can resume. It first waits for FORK seconds, because many children only run another program or serve one request, and
+    then exit without closing the client.
+    """
 
     def __init__(self) -> None:
-        self.closing = threading.Event()
+        self.closing = threading.Event()  # a forked child replaces it
         self.crashed = False  # the client closes because the application has failed
-        self._awaited: list[threading.Thread] = []
+        self.last_fork = -float("inf")  # the time.monotonic() at which this process has last forked
+        self.pid = os.getpid()
+        self._is_inherited = False
+        self._threads: dict[threading.Thread, Task] = {}
+        _all.add(weakref.ref(self, _all.discard))
 
     def check_open(self) -> None:
+        self.notice_fork()
         if self.closing.is_set():
             raise ClosedError
 
-    def repeat(
-        self, name: str, step: Callable[[], object], *, interval: float = 0, last: Callable[[], object] | None = None
-    ) -> None:
-        """Call step at most once in each interval until close(), and then last, so that no step can undo it.
-
-        close() waits only for the tasks that have a last step.
-        """
+    def start(self, task: Task) -> None:
         self.check_open()
-        thread = threading.Thread(target=self._run, args=(name, step, interval, last), name="kvorum: " + name, daemon=True)
-        thread.start()
-        if last:
-            self._awaited.append(thread)
+        _own_subjects.add(task.subject)
+        self._spawn(task, inherited=False)
+
+    def begin_close(self, cause: BaseException | None) -> None:
+        """Tell the tasks to stop. cause is the exception that ends the application, if any."""
+        self.notice_fork()
+        if cause is None and not threading.main_thread().is_alive():  # an atexit handler also runs after an uncaught exception
+            cause = getattr(sys, "last_value", None)
+        self.crashed = self.crashed or (bool(cause.code) if isinstance(cause, SystemExit) else isinstance(cause, Exception))
+        self.closing.set()
 
     def close(self) -> None:
-        self.closing.set()
+        self.begin_close(None)
         deadline = time.monotonic() + CLOSE
-        for thread in self._awaited:
-            if thread is not threading.current_thread():  # a callback may close the client
+        for thread, task in list(self._threads.items()):
+            if task.last and thread.is_alive() and thread is not threading.current_thread():  # a callback may close the client
                 thread.join(deadline - time.monotonic())
                 if thread.is_alive():
                     log.warning("closing without waiting any longer for %s", thread.name)
 
-    def _run(self, name: str, step: Callable[[], object], interval: float, last: Callable[[], object] | None) -> None:
+    def notice_fork(self) -> None:
+        """Resume the tasks if this is a new child. Some servers, such as uWSGI, fork without running Python's hooks."""
+        if self.pid == os.getpid():
+            return
+        self.pid, self._is_inherited = os.getpid(), True
+        inherited, self._threads = self._threads, {}
+        was_closed, self.closing = self.closing.is_set(), threading.Event()  # a thread of the parent may have held its lock
+        if was_closed:
+            self.closing.set()
+            return
+        for task in inherited.values():
+            if task.resume:
+                self._spawn(task, inherited=True)
+
+    def _spawn(self, task: Task, *, inherited: bool) -> None:
+        thread = threading.Thread(target=self._run, args=(task, inherited), name="kvorum: " + task.name, daemon=True)
+        self._threads[thread] = task
+        thread.start()
+
+    def _run(self, task: Task, inherited: bool) -> None:
+        def is_replaced() -> bool:
+            return inherited and task.subject in _own_subjects
+
+        if inherited and (self.closing.wait(FORK) or is_replaced() or not (task.resume and task.resume())):
+            self._threads.pop(threading.current_thread())
+            return
         logged = None  # an outage repeats the same failure
-        while not self.closing.is_set():
+        while not self.closing.is_set() and not is_replaced():
             began = time.monotonic()
-            failure = failure_of(step)
-            if failure and failure != logged:
-                log.warning("%s: %s", name, failure)
-            logged = failure
-            self.closing.wait(began + (1 if failure else interval) - time.monotonic())
-        if last and (failure := failure_of(last)):
-            log.warning("%s: %s", name, failure)
+            failure = failure_of(task.step)
+            if isinstance(failure, Finished | ClosedError):
+                break
+            text = None if failure is None else describe(failure)
+            if failure is not None and text != logged:
+                _log_failure(task.name, failure)
+            logged = text
+            self.closing.wait(began + (1 if text else task.interval) - time.monotonic())
+        if task.last and (failure := failure_of(task.last)) is not None:
+            _log_failure(task.name, failure)
+        self._threads.pop(threading.current_thread())
 
 
-def failure_of(action: Callable[[], object]) -> str | None:
-    """Call a function on a task's thread, and describe its exception, if any.
+def failure_of(action: Callable[[], object]) -> BaseException | None:
+    """Call a function on a task's thread, and return its exception, if any. Compare the result with None: it may be false.
 
-    That includes SystemExit, which would silently end the thread and leave the process running without it.
+    That includes SystemExit, which would silently end the thread and leave the process running without it. If the function forks
+    and the child returns from it too, the child exits, so that it does not continue the task beside its parent.
     """
+    pid, failure = os.getpid(), None
     try:
         action()
     except BaseException as error:
-        log.debug("a background task has caught an exception", exc_info=True)
-        return describe(error)
-    return None
+        failure = error
+    if os.getpid() != pid:
+        os._exit(int(bool(failure.code if isinstance(failure, SystemExit) else failure is not None)))
+    return failure
+
+
+def _log_failure(name: str, failure: BaseException) -> None:
+    """An outage ends without any action, but a rejection needs the remedy that its text names."""
+    if isinstance(failure, UnavailableError):
+        log.warning("%s: %s", name, describe(failure))
+    else:
+        log.error("%s: %s: %s", name, type(failure).__name__, failure, exc_info=None if isinstance(failure, Error) else failure)
+
+
+_all: set[weakref.ref[Tasks]] = set()  # unlike a WeakSet, it can be copied while another thread adds to it
+_own_subjects: set[str] = set()  # of the tasks that this process has started itself
+
+
+def _note_fork() -> None:
+    for tasks in _snapshot():
+        tasks.last_fork = time.monotonic()
+
+
+def _enter_child() -> None:
+    _own_subjects.clear()
+    for tasks in _snapshot():
+        tasks.notice_fork()
+
+
+def _close_inherited() -> None:
+    """A child has not asked for the tasks that it inherits, so it need not close their client."""
+    for tasks in _snapshot():
+        if tasks._is_inherited:
+            tasks.close()
+
+
+def _snapshot() -> list[Tasks]:
+    return [tasks for reference in list(_all) if (tasks := reference()) is not None]
+
+
+atexit.register(_close_inherited)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_note_fork, after_in_child=_enter_child)

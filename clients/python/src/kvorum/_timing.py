@@ -1,9 +1,10 @@
 """The client's time limits, in seconds."""
 
-TTL = 10  # until a registration, lock or claim expires
-WAIT = 5  # of a long poll, which therefore delays close()
+TTL = 10  # until a registration expires, and by default a lock or claim
+WAIT = 5  # of a long poll. That of a worker delays close()
 TIMEOUT = 5  # of one attempt, in addition to the wait of a long poll
 RETRY = 30  # how long the application's requests are repeated
 BRIEF_RETRY = 2  # outlasts a change of the leader
 FINAL_RETRY = 5  # of a request that gives something up, which would otherwise expire
+FORK = 0.5  # after which a forked child takes part in rollouts and registrations
 CLOSE = 10  # how long close() waits

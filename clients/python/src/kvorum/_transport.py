@@ -2,6 +2,7 @@ import base64
 import json
 import random
 import re
+import selectors
 import ssl
 import threading
 import time
@@ -13,7 +14,8 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._connections import Connections
-from ._errors import Error, RejectedError, UnavailableError, describe
+from ._errors import ClosedError, Error, RejectedError, UnavailableError, describe
+from ._tasks import Tasks
 from ._timing import FINAL_RETRY, RETRY, TIMEOUT
 
 Query = Mapping[str, Any]
@@ -32,11 +34,11 @@ class Response(NamedTuple):
 class Transport:
     """Sends requests to /api/v1, and repeats them after transient failures."""
 
-    def __init__(self, url: str, user: str | None, ssl_context: ssl.SSLContext | None, closing: threading.Event) -> None:
+    def __init__(self, url: str, user: str | None, ssl_context: ssl.SSLContext | None, tasks: Tasks) -> None:
         self._connections = Connections(url, ssl_context)
         self._root = urlsplit(url).path.rstrip("/") + "/api/v1/"
         self._login = {"Authorization": "Basic " + base64.b64encode(user.encode()).decode()} if user else {}
-        self._closing = closing
+        self._tasks = tasks
 
     def send(
         self,
@@ -48,36 +50,52 @@ class Transport:
         retry_for: float = RETRY,
         timeout: float = TIMEOUT,
         key: str | None = None,
+        headers: Mapping[str, str] | None = None,
         final: bool = False,
+        abortable: bool = False,
     ) -> Response:
-        """Send a request. All attempts have the same idempotency key. Unless it is final, close() ends the retries."""
+        """Send a request. All attempts have the same idempotency key.
+
+        Unless it is final, close() ends the retries. If it is abortable, close() also ends its wait, with ClosedError.
+        """
+        self._tasks.notice_fork()
         query = query or {}
         target = f"{self._root}{quote(path, safe='/%')}?{_encode(query)}"
         content = None if body is None else bytes_of(body)
-        headers = {**self._login, "Idempotency-Key": key or str(uuid.uuid4())}
+        headers = {**self._login, **(headers or {}), "Idempotency-Key": key or str(uuid.uuid4())}
         timeout += _seconds(query.get("wait", 0))
-        cancel = threading.Event() if final else self._closing
+        cancel = threading.Event() if final else self._tasks.closing
         deadline, pause = time.monotonic() + retry_for, 0.05
         while True:
             try:
-                return self._attempt(method, target, content, headers, timeout)
+                return self._attempt(method, target, content, headers, timeout, abortable)
             except UnavailableError:
                 if time.monotonic() >= deadline or cancel.wait(random.uniform(pause / 2, pause)):
                     raise
             pause = min(2 * pause, 0.5)
 
-    def send_final(self, method: str, path: str, query: Query | None = None, *, key: str | None = None) -> Response:
+    def send_final(
+        self,
+        method: str,
+        path: str,
+        query: Query | None = None,
+        *,
+        key: str | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Response:
         """Send a request that gives something up, and repeat it even while the client closes."""
-        return self.send(method, path, query, retry_for=FINAL_RETRY, key=key, final=True)
+        return self.send(method, path, query, retry_for=FINAL_RETRY, key=key, headers=headers, final=True)
 
     def close(self) -> None:
         self._connections.close()
 
-    def _attempt(self, method: str, target: str, body: bytes | None, headers: dict[str, str], timeout: float) -> Response:
+    def _attempt(
+        self, method: str, target: str, body: bytes | None, headers: dict[str, str], timeout: float, abortable: bool
+    ) -> Response:
         request = f"{method} {target.partition('?')[0]}"
         try:
             with self._connections.borrow(timeout) as connection:
-                response = _exchange(connection, method, target, body, headers)
+                response = _exchange(connection, method, target, body, headers, self._tasks.closing if abortable else None)
                 content = response.read()
         except (OSError, HTTPException) as cause:
             raise UnavailableError(0, f"{request}: {describe(cause)}") from cause
@@ -100,7 +118,14 @@ def bytes_of(data: object) -> bytes:
     raise TypeError(f"a value or job must be bytes or str, not {type(data).__name__}")
 
 
-def _exchange(connection: HTTPConnection, method: str, target: str, body: bytes | None, headers: dict[str, str]) -> HTTPResponse:
+def _exchange(
+    connection: HTTPConnection,
+    method: str,
+    target: str,
+    body: bytes | None,
+    headers: dict[str, str],
+    abort: threading.Event | None,
+) -> HTTPResponse:
     try:
         connection.request(method, target, body, headers)
     except (ConnectionError, ssl.SSLEOFError):
@@ -109,7 +134,21 @@ def _exchange(connection: HTTPConnection, method: str, target: str, body: bytes 
             with suppress(OSError, HTTPException):
                 return connection.getresponse()
         raise
+    if abort:
+        _await_response(connection, abort)
     return connection.getresponse()
+
+
+def _await_response(connection: HTTPConnection, abort: threading.Event) -> None:
+    """Check abort only after a pause, so that the server has received the request before any later one."""
+    deadline = time.monotonic() + (connection.sock.gettimeout() or 0)
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        while not selector.select(0.5):
+            if abort.is_set():
+                raise ClosedError
+            if time.monotonic() > deadline:
+                raise TimeoutError("timed out")
 
 
 def _encode(query: Query) -> str:

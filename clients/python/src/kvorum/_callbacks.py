@@ -1,0 +1,42 @@
+"""Makes sure that a callback has done its work when the client acknowledges or confirms that work."""
+
+import inspect
+from collections.abc import Callable
+from concurrent.futures import Future
+
+_NEEDS_LOOP = "is asynchronous, and this client cannot run it; use kvorum.aio.Client"
+_YIELDS = "is a generator, whose body would never run; remove its yield"
+
+
+class UnfinishedError(TypeError):
+    """A callback returns work that the client cannot run."""
+
+
+def check_callback(name: str, function: object) -> None:
+    """Raise TypeError for a callback that no client can run."""
+    if not callable(function):
+        if inspect.iscoroutine(function):
+            function.close()  # prevents a second message, "never awaited"
+        raise TypeError(f"{name} must be a function, not {type(function).__name__}")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise UnfinishedError(f"{name} {_YIELDS}")
+
+
+def blocking(name: str, function: Callable[..., object]) -> Callable[..., object]:
+    """Return a function that calls a callback, and returns its result once its work is done."""
+    check_callback(name, function)
+    if inspect.iscoroutinefunction(function):
+        raise UnfinishedError(f"{name} {_NEEDS_LOOP}")
+    return lambda *args: _finish(name, function(*args))
+
+
+def _finish(name: str, result: object) -> object:
+    while isinstance(result, Future):
+        result = result.result()
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise UnfinishedError(f"{name} {_NEEDS_LOOP}")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise UnfinishedError(f"{name} {_YIELDS}")
+    return result

@@ -1,0 +1,101 @@
+"""Checks of the arguments for background work, whose rejection by the server could only be logged.
+
+They accept everything that the server accepts.
+"""
+
+import ipaddress
+import re
+from collections.abc import Iterable
+
+_LABEL = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
+_HOST_LABEL = "[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
+_CONTROL = "\x00-\x1f\x7f-\x9f"
+_RELEASES = "/kvorum/releases/"
+
+
+def check_label(what: str, name: object) -> None:
+    _require(re.fullmatch(_LABEL, _text(what, name)), what, name, "use 1 to 63 lowercase letters, digits and inner hyphens")
+
+
+def check_queue(name: object) -> None:
+    rule = "use 1 to 128 letters, digits, '_', '-' and '.', and do not begin with '-' or '.'"
+    _require(re.fullmatch("[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}", _text("queue", name)), "queue", name, rule)
+
+
+def check_folder(prefix: object) -> None:
+    text = _text("folder", prefix)
+    _require(text.endswith("/"), "folder", prefix, "it must end with a slash")
+    is_reserved = _RELEASES.startswith(text) or text.startswith(_RELEASES) or "/.release/" in text
+    _require(not is_reserved, "folder", prefix, f"it must not overlap {_RELEASES}, or contain /.release/")
+
+
+def check_machine(name: object) -> None:
+    _require(name is not None and re.search(f"[^\\s{_CONTROL}]", str(name)), "machine", name, "it must not be empty")
+
+
+def check_address(addr: object) -> None:
+    parts = re.fullmatch(r"(?:\[([^][]+)\]|([^][:]+)):0*([0-9]{1,5})", _text("address", addr))
+    if not parts or not 1 <= int(parts[3]) <= 65535:
+        raise _invalid("address", addr, "expected HOST:PORT, such as 10.0.0.1:80")
+    host = parts[1] or parts[2]
+    try:
+        ip = ipaddress.ip_address(host)
+    except ValueError:
+        labels = host.removesuffix(".").split(".")
+        is_name = len(host) <= 253 and all(re.fullmatch(_HOST_LABEL, label) for label in labels) and not labels[-1].isdigit()
+        _require(is_name, "address", addr, "the host must be an IP address or a DNS name")
+    else:
+        is_local = (getattr(ip, "ipv4_mapped", None) or ip).is_unspecified or "%" in host
+        _require(not is_local, "address", addr, "other machines cannot connect to it")
+
+
+def check_ttl(ttl: float) -> int:
+    if not isinstance(ttl, int | float):
+        raise TypeError(f"the TTL must be a number of seconds, not {type(ttl).__name__}")
+    _require(2 <= ttl <= 86400 and ttl == int(ttl), "TTL", ttl, "use whole seconds from 2 to 86400")
+    return int(ttl)
+
+
+def check_wait(wait: float | None) -> None:
+    if not isinstance(wait, int | float | None):
+        raise TypeError(f"the wait must be a number of seconds or None, not {type(wait).__name__}")
+    _require(wait is None or wait >= 0, "wait", wait, "use a number of seconds that is not negative, or None for no limit")
+
+
+def machine_tags(tags: Iterable[str]) -> list[str]:
+    listed = _list(tags, 32)
+    for tag in listed:
+        check_label("tag", tag)
+    return listed
+
+
+def instance_tags(tags: Iterable[str]) -> list[str]:
+    listed = _list(tags, 64)
+    for tag in listed:
+        is_line = re.fullmatch(f"[^{_CONTROL}]+", tag) and len(tag.encode()) <= 1024
+        _require(is_line, "tag", tag, "use one line of 1 to 1024 bytes")
+    return listed
+
+
+def _list(tags: Iterable[str], most: int) -> list[str]:
+    listed = [_text("tag", tag) for tag in ([tags] if isinstance(tags, str) else tags)]
+    if len(listed) > most:
+        raise ValueError(f"there are {len(listed)} tags, but the limit is {most}")
+    return listed
+
+
+def _text(what: str, value: object) -> str:
+    if isinstance(value, bytes):
+        return value.decode(errors="surrogateescape")
+    if not isinstance(value, str):
+        raise TypeError(f"the {what} must be a str, not {type(value).__name__}")
+    return value
+
+
+def _require(condition: object, what: str, value: object, rule: str) -> None:
+    if not condition:
+        raise _invalid(what, value, rule)
+
+
+def _invalid(what: str, value: object, rule: str) -> ValueError:
+    return ValueError(f"the {what} {value!r:.80} is not valid: {rule}")

@@ -1,0 +1,43 @@
+"""How this process describes itself to the server."""
+
+import os
+import socket
+import sys
+import uuid
+from urllib.parse import urlencode
+
+from ._transport import Response
+
+
+def process_name() -> str:
+    """Return the name under which operators see a holder or worker."""
+    script = sys.argv[0] if sys.argv else ""
+    program = os.path.basename(os.path.dirname(script) if script.endswith("__main__.py") else script)
+    if not program or program.startswith("-"):  # as in python -c
+        program = "python"
+    name = f"{program[:60]} on {socket.gethostname()[:100]} (PID {os.getpid()})"
+    return name.encode(errors="replace").decode()
+
+
+def is_helper() -> bool:
+    """Return whether multiprocessing has started this process. It ends those without any cleanup, even if all is well."""
+    module = sys.modules.get("multiprocessing")
+    return module is not None and module.parent_process() is not None
+
+
+class Sibling:
+    """Identifies this process among those that share a machine's report or an instance. The server combines their requests."""
+
+    def __init__(self) -> None:
+        self._fields = {"host": socket.gethostname(), "id": str(uuid.uuid4())}
+
+    def forked(self) -> None:
+        """Become a sibling of the parent."""
+        self._fields.update(id=str(uuid.uuid4()), helper=str(int(is_helper())))
+
+    def headers(self) -> dict[str, str]:
+        return {"Kvorum-Process": urlencode({**self._fields, "name": process_name()}, errors="replace")}
+
+    def note(self, response: Response) -> None:
+        if token := response.headers["Kvorum-Group"]:
+            self._fields["group"] = token
