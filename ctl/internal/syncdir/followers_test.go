@@ -250,13 +250,14 @@ var followers = map[string]func(*site) func(context.Context){
 			p := release.Poll{Machine: release.Machine{Name: "m"}, Process: rand.Text(), Wait: time.Second}
 			defer func() {
 				p.Stopping = true
-				_, _, _ = s.current.Load().polls.Do(context.WithoutCancel(ctx), s.Folder, p)
+				_, _ = s.current.Load().polls.Do(context.WithoutCancel(ctx), s.Folder, p)
 			}()
 			var kept release.Content // the last content that was not a candidate
 			var keptVersion string
 			for ctx.Err() == nil {
 				g := s.current.Load()
-				c, version, err := g.polls.Do(g.limit(ctx), s.Folder, p)
+				response, err := g.polls.Do(g.limit(ctx), s.Folder, p)
+				c, version := response.Content, response.Version
 				if e, ok := errors.AsType[*coord.Error](err); ok && e.Status == http.StatusConflict {
 					c, version, err = kept, keptVersion, nil
 				}

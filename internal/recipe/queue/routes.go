@@ -132,7 +132,14 @@ func (m *Module) Routes() []coord.Route {
 				coord.Boolean("interrupted",
 					"The job is not at fault: the attempt does not count, and the default delay is 0."),
 			},
+			RequestHeaders: []coord.Parameter{
+				coord.Text(headerStreak, "The text new after a start or a success, and otherwise this header of the last response."),
+			},
 			Serve: named(m.serveRelease), Urgent: true, Needs: writes, Returns: Released{},
+			Headers: []coord.Parameter{
+				coord.Text(headerStreak, "Describes the worker's failures since its last success."),
+				coord.Integer(headerPause, "The worker seems to be broken, and should wait this long before its next take."),
+			},
 			Statuses: map[int]string{410: ended},
 		},
 		{
@@ -312,7 +319,11 @@ func (m *Module) serveRelease(r *coord.Request, name string) (any, error) {
 		return nil, err
 	}
 	how := Release{Delay: delay, Error: clip(r.Params.Get("error")), Interrupted: interrupted}
-	return m.Release(r.Context(), callerOf(r), name, receipt, how)
+	released, err := m.Release(r.Context(), callerOf(r), name, receipt, how)
+	if err == nil {
+		extendStreak(r, name, receipt.ID)
+	}
+	return released, err
 }
 
 // ParseID parses the ID of a job.

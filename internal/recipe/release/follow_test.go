@@ -167,15 +167,16 @@ func TestPolls_ExchangeVersionsWithEarlierMembers(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.store.Write(kv.Put("/c/a", nil, 0))
 		polls, p := NewPolls(coord.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}}
-		_, version, err := polls.Do(t.Context(), f.Folder, p)
+		r, err := polls.Do(t.Context(), f.Folder, p)
 		must(t, err)
+		version := r.Version
 		equal(t, strings.Count(version, "."), 4) // 0.6.0 rejects any other number of fields
 
 		p.Version, p.Wait = "2.1.0.0.0", time.Minute // of 0.6.0
 		began := time.Now()
-		_, version, err = polls.Do(t.Context(), f.Folder, p)
+		r, err = polls.Do(t.Context(), f.Folder, p)
 		must(t, err)
-		equal(t, version, p.Version)
+		equal(t, r.Version, p.Version)
 		equal(t, time.Since(began), time.Minute)
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
 
 // Poll is one long poll of a machine that keeps no connection. It reports the result of the previous response.
@@ -30,6 +31,17 @@ type Poll struct {
 
 	Process  string // identifies the process among those with the same name; may be empty
 	Stopping bool   // it is the last poll of the process, which withdraws its report
+
+	Sibling siblings.Process // identifies it among the processes that share its machine's name and report; may be zero
+	Minimal bool             // it needs no keys if the version stays the same
+}
+
+// A Response is the result of a Poll.
+type Response struct {
+	Content
+	Version   string // it stays the same while the machine has nothing to do
+	Unchanged bool   // Content is omitted; see Poll.Minimal
+	Group     string // the token for Poll.Sibling; empty unless the process has had siblings
 }
 
 // A version describes a response, so that the server need not remember it.
@@ -70,6 +82,9 @@ type Polls struct {
 	ranges   *view.Polls[polledRange]
 	changes  *view.Results[map[string][]byte]
 	bytesMax int64
+
+	created time.Time
+	groups  pollGroups
 }
 
 // rereadInterval is how long a poll relies on its watches before it reads the folder again. A proxy may have resumed them at a
@@ -93,35 +108,38 @@ func newPolledRange(_ string, kvs []*mvccpb.KeyValue) polledRange {
 
 // NewPolls returns the Polls of a host. bytesMax limits the keys and values of a folder, and those of a candidate.
 func NewPolls(host coord.Host, bytesMax int64) *Polls {
-	return &Polls{view.NewPolls(host, bytesMax, newPolledRange), view.NewResults[map[string][]byte](), bytesMax}
+	return &Polls{
+		ranges: view.NewPolls(host, bytesMax, newPolledRange), changes: view.NewResults[map[string][]byte](), bytesMax: bytesMax,
+		created: time.Now(),
+	}
 }
 
-// Do stores the machine's report, and renews it until its content may differ from p.Version, or for p.Wait. It returns
-// the content and its version. The version stays the same while the machine has nothing to do.
-func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, error) {
+// Do stores the machine's report, and renews it until its content may differ from p.Version, or for p.Wait.
+func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (_ Response, err error) {
 	last, err := parseVersion(p.Version)
 	if err != nil {
-		return Content{}, "", err
+		return Response{}, err
 	}
-	report, err := f.reportOfPoll(p, last)
-	if err != nil {
-		return Content{}, "", err
+	if _, err := f.reportOfPoll(p, last); err != nil {
+		return Response{}, err
 	}
-	sender := machines.NewStatelessSender(p.Process, p.Version == "")
 	if p.Stopping {
 		p.Wait = 0
 	}
+	deadline := time.Now().Add(p.Wait)
+	group := ps.join(ctx, f, p, last)
+	defer func() { group.visit.End(ctx, err) }()
 	hasCandidate := false // in the last pass
-	for deadline := time.Now().Add(p.Wait); ; {
+	for {
 		folder, revision, err := ps.ranges.Do(ctx, f.Store, view.Poll{Key: f.Prefix, End: coord.PrefixEnd(f.Prefix)})
 		if err != nil {
-			return Content{}, "", err
+			return Response{}, err
 		}
 		s, err := f.readStateAt(ctx, revision)
 		if err == ErrStale {
 			continue
 		} else if err != nil {
-			return Content{}, "", err
+			return Response{}, err
 		}
 		process := p.standing(last, revision)
 		d, ok := s.decide(process)
@@ -130,24 +148,18 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		}
 		isLost, err := f.hasLost(ctx, last, folder, s.head)
 		if err != nil {
-			return Content{}, "", err
+			return Response{}, err
 		}
-		report := report
-		if isLost && len(d.pages) == 0 {
-			report.Record(revision, int64(len(folder.kvs)), errLost(len(folder.kvs)), false)
-		} else if isLost { // the revision of the version means nothing in this store
-			report.Revision, report.Seen, report.Keys = revision, revision, int64(len(folder.kvs))
-		}
-		report.Trying = d.isNew
-		isOwner, err := f.send(ctx, sender, report, p.Stopping)
+		now := f.reportingAt(s, folder, p.Machine.Name, isLost)
+		isOwner, err := group.send(ctx, f, now)
 		if errors.Is(err, services.ErrWithdrawn) {
 			// The process is stopping, or the store has lost its report. Only in the second case will it poll again.
 			deadline = time.Now()
 		} else if err != nil {
-			return Content{}, "", err
+			return Response{}, err
 		}
 		// A poller without a process may apply keys by starting again, so its first poll must have the candidate too.
-		if !isOwner && !report.Unidentified {
+		if !isOwner && p.Process != "" {
 			process.ownership = notOwner
 			d, _ = s.decide(process)
 		}
@@ -162,42 +174,66 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		hasCandidate = a.IsCandidate()
 		if left := time.Until(deadline); isIdle && left > 0 {
 			renew := func(waiting context.Context) (changed bool, _ error) {
-				if isOwner && sender.Renew(waiting, f.Store.WithCallTimeout(machines.Interval/2)) {
+				if isOwner && group.renew(waiting, f, now) {
 					return false, nil
 				}
 				if waiting.Err() != nil { // the next pass sends the report
 					return false, nil
 				}
-				isStillOwner, err := f.send(ctx, sender, report, false)
+				isStillOwner, err := group.send(ctx, f, now)
 				if errors.Is(err, services.ErrWithdrawn) {
 					return true, nil
 				}
 				return isStillOwner != isOwner, err
 			}
 			if err := ps.await(ctx, f, revision, min(left, rereadInterval), renew); err != nil {
-				return Content{}, "", err
+				return Response{}, err
 			}
 			continue
 		}
 		if withheld {
-			return Content{}, "", errWithheld(len(folder.kvs), "a version")
+			return Response{}, errWithheld(len(folder.kvs), "a version")
 		}
 		if next.matches(last) {
 			next = last
+		}
+		response := Response{Version: next.String(), Unchanged: p.Minimal && next == last, Group: group.token}
+		if response.Unchanged {
+			return response, nil
 		}
 		changes, err := ps.sharedChanges(ctx, f, d.pages)
 		if err = f.explainMissing(ctx, s, err); err == ErrStale {
 			continue
 		} else if err != nil {
-			return Content{}, "", err
+			return Response{}, err
 		}
 		keys := make(map[string][]byte, len(folder.kvs))
 		for _, pair := range folder.kvs {
 			keys[string(pair.Key[len(f.Prefix):])] = pair.Value
 		}
 		Selection{Changes: changes}.layOver(keys, "", func(string) bool { return true })
-		return Content{Keys: keys, Revision: next.revision, Release: a.Release, Candidate: a.IsCandidate()}, next.String(), nil
+		response.Content = Content{Keys: keys, Revision: next.revision, Release: a.Release, Candidate: a.IsCandidate()}
+		group.visit.Update(func(known *poller) { known.sent = next })
+		return response, nil
 	}
+}
+
+// reportingAt returns how the processes of a machine are reported while the folder has some state and keys. isLost is the result
+// of hasLost.
+func (f Folder) reportingAt(s state, folder polledRange, machine string, isLost bool) reporting {
+	offer, keys := s.offer(machine), int64(len(folder.kvs))
+	isCurrent := func(v version) bool { return v.after(offer, folder, s.revision).matches(v) }
+	return reporting{offer, isCurrent, func(p poller) machines.Report {
+		report, _ := f.reportOfPoll(p.Poll, p.last) // Do has checked it
+		d, _ := s.decide(p.standing(p.last, s.revision))
+		if isLost && len(d.pages) == 0 {
+			report.Record(s.revision, keys, errLost(len(folder.kvs)), false)
+		} else if isLost { // the revision of the version means nothing in this store
+			report.Revision, report.Seen, report.Keys = s.revision, s.revision, keys
+		}
+		report.Trying = d.isNew
+		return report
+	}}
 }
 
 // standing assumes that the process owns its report, which is known only once that is sent.

@@ -15,21 +15,21 @@ func TestPolls_DoNotRenewAWithdrawnReport(t *testing.T) {
 		withFolder(t, func(t *testing.T, f fixture) {
 			f.publish("a=1")
 			polls, m := NewPolls(coord.Host{}, 1<<20), Machine{Name: "m"}
-			_, version, err := polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process})
+			first, err := polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process})
 			must(t, err)
 			pending := make(chan error, 1)
 			go func() {
-				_, _, err := polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process, Version: version, Wait: 8 * time.Second})
+				_, err := polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process, Version: first.Version, Wait: 8 * time.Second})
 				pending <- err
 			}()
 			time.Sleep(time.Second)
-			_, _, err = polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process, Version: version, Stopping: true})
+			_, err = polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process, Version: first.Version, Stopping: true})
 			must(t, err)
 			switch c.next {
 			case "release":
 				f.publish("a=2")
 			case "restart":
-				_, _, err = polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: "new"})
+				_, err = polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: "new"})
 				must(t, err)
 			}
 			must(t, <-pending)

@@ -313,11 +313,11 @@ func TestPolls_TakePartInARollout(t *testing.T) {
 		poll := func(failure, want string, candidate bool) {
 			t.Helper()
 			p.Error = failure
-			c, version, err := polls.Do(t.Context(), f.Folder, p)
+			c, err := polls.Do(t.Context(), f.Folder, p)
 			must(t, err)
 			equal(t, show(c.Keys), want)
 			equal(t, c.Candidate, candidate)
-			p.Version = version
+			p.Version = c.Version
 		}
 		poll("", "a=1", false)
 		first, began := p.Version, time.Now()
@@ -346,7 +346,7 @@ func TestPolls_SucceedOnASlowNetwork(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			return c.Execute()
 		})
-		c, _, err := NewPolls(coord.Host{}, 1<<20).Do(t.Context(), f.Folder, Poll{Machine: Machine{Name: "m"}})
+		c, err := NewPolls(coord.Host{}, 1<<20).Do(t.Context(), f.Folder, Poll{Machine: Machine{Name: "m"}})
 		must(t, err)
 		equal(t, show(c.Keys), "a=1")
 	})
@@ -388,9 +388,9 @@ func (f fixture) poller(p *Poll) func() string {
 	polls := NewPolls(coord.Host{}, 1<<20)
 	p.Machine.Name = "m"
 	return func() string {
-		c, version, err := polls.Do(f.t.Context(), f.Folder, *p)
+		c, err := polls.Do(f.t.Context(), f.Folder, *p)
 		must(f.t, err)
-		p.Version = version
+		p.Version = c.Version
 		return show(c.Keys)
 	}
 }

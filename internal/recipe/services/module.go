@@ -42,6 +42,8 @@ type Module struct {
 	permits permits
 	streams streams
 	batches batches
+
+	registrants registrants
 }
 
 // A DrainFunc executes a Drain with the identity of a store.

@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
 
 // Routes returns the routes of services, and those that imitate Consul.
@@ -64,13 +65,16 @@ func (m *Module) Routes() []coord.Route {
 				coord.Boolean("failed", "The instance should get no traffic."),
 				coord.Failure("failing", "Why the instance should get no traffic. Unless it is empty, it implies failed."),
 			},
-			Serve: m.put, Urgent: true, Needs: writes, Returns: Result{},
+			RequestHeaders: []coord.Parameter{siblings.ProcessHeader},
+			Serve:          m.put, Urgent: true, Needs: writes, Returns: Result{},
+			Headers:  []coord.Parameter{siblings.GroupHeader},
 			Statuses: map[int]string{409: foreign},
 		},
 		{
 			Pattern: "DELETE " + instance, Name: "deregister", Summary: "Remove an instance",
-			Parameters: []coord.Parameter{name, id},
-			Serve:      m.deregister, Urgent: true, Needs: writes,
+			Parameters:     []coord.Parameter{name, id},
+			RequestHeaders: []coord.Parameter{siblings.ProcessHeader},
+			Serve:          m.deregister, Urgent: true, Needs: writes,
 			Statuses: map[int]string{409: foreign},
 		},
 		{
@@ -129,12 +133,13 @@ func (m *Module) put(r *coord.Request) (_ any, err error) {
 	if r.Params.Has("addr") && reg.Addr == "" { // probably an unset variable in the client's script
 		return nil, coord.Invalid("addr", "is empty; omit it for an instance without an address")
 	}
-	return m.write(r, func(ctx context.Context) (Result, error) {
+	send := func(ctx context.Context) (Result, error) {
 		if m.renewUnchanged(ctx, r, reg) {
 			return Result{Status: Passing}, nil
 		}
 		return Heartbeat(ctx, r.Store, reg)
-	})
+	}
+	return m.registrants.heartbeat(r, reg, func() (any, error) { return m.write(r, send) })
 }
 
 func (m *Module) drain(r *coord.Request) (any, error) {
@@ -150,10 +155,13 @@ func (m *Module) drain(r *coord.Request) (any, error) {
 	})
 }
 
-func (m *Module) deregister(r *coord.Request) (any, error) {
-	return m.write(r, func(ctx context.Context) (Result, error) {
-		return Deregister(ctx, r.Store, &Registration{Service: r.PathValue("name"), ID: r.PathValue("id")})
+func (m *Module) deregister(r *coord.Request) (result any, _ error) {
+	reg := &Registration{Service: r.PathValue("name"), ID: r.PathValue("id")}
+	err := m.registrants.withdraw(r, reg, func() (err error) {
+		result, err = m.write(r, func(ctx context.Context) (Result, error) { return Deregister(ctx, r.Store, reg) })
+		return err
 	})
+	return result, err
 }
 
 // write runs a change, and waits until the catalog shows it, so that the client's next request sees it.

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 )
 
 func TestStreak_PausesOnlyWhileAnotherWorkerSucceeds(t *testing.T) {
@@ -24,7 +26,11 @@ func TestStreak_PausesOnlyWhileAnotherWorkerSucceeds(t *testing.T) {
 			if attempt.job == success {
 				s.end()
 			} else {
-				s.extend(attempt.job, func() (int64, error) { return attempt.finished, nil })
+				s.extend(attempt.job, func() *queue.Info {
+					var q queue.Info
+					q.Total = attempt.finished
+					return &q
+				})
 			}
 			if !s.wait(t.Context()) || time.Since(began).Seconds() != attempt.seconds {
 				t.Errorf("attempt %d: paused for %v, want %v s", i, time.Since(began), attempt.seconds)

@@ -201,15 +201,18 @@ func (w *Worker) updateStreak(ctx context.Context, j *Job, result Result) {
 	case ctx.Err() != nil:
 	case result.Failure == nil:
 		w.streak.end()
-	case w.streak.extend(j.ID, func() (int64, error) { return w.countFinished(ctx) }):
-		w.Logf("%d different jobs have failed in a row; pausing between jobs until one succeeds", streakMin)
+	case w.streak.extend(j.ID, func() *queue.Info { return w.readQueue(ctx) }):
+		w.Logf("%d different jobs have failed in a row; pausing between jobs until one succeeds", queue.StreakMin)
 	}
 }
 
-// countFinished returns the number of jobs that have left the queue.
-func (w *Worker) countFinished(ctx context.Context) (int64, error) {
+// readQueue returns the statistics of the queue, or nil after an error.
+func (w *Worker) readQueue(ctx context.Context) *queue.Info {
 	q, err := apiclient.Call[queue.Info](ctx, w.Conn.API, apiclient.Request{Path: "queues/" + w.Queue, Timeout: w.Conn.Timeout})
-	return q.Total - q.Waiting - q.Claimed - q.Delayed - q.Dead, err
+	if err != nil {
+		return nil
+	}
+	return &q
 }
 
 // persist repeats a request that ends a claim until the server responds, or until ctx ends.

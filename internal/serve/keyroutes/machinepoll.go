@@ -9,6 +9,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
 
 // machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (CO2).
@@ -29,8 +30,13 @@ func (m Module) machineRoute() coord.Route {
 			coord.Boolean("stopping", "The program is stopping in order. Its report is withdrawn, and the request does not wait."),
 			coord.Wait,
 		},
+		RequestHeaders: []coord.Parameter{
+			siblings.ProcessHeader, coord.Text("Prefer", "With return=minimal, an unchanged version has the status 204."),
+		},
 		Serve: m.pollAsMachine, Needs: machineNeeds, Returns: apiclient.Configuration{},
+		Headers: []coord.Parameter{siblings.GroupHeader},
 		Statuses: map[int]string{
+			200: "The content that the machine must use.", 204: "With Prefer: the version has not changed.",
 			409: "The folder lacks the keys of the version, and this store has never had them.",
 			413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges or a quota is reached.",
 		},
@@ -56,20 +62,25 @@ func (m Module) pollAsMachine(r *coord.Request) (any, error) {
 	broken, errBroken := r.Bool("broken")
 	stopping, errStopping := r.Bool("stopping")
 	_, wait, errWait := r.LongPoll()
-	if err := cmp.Or(release.CheckFolder(f.Prefix), errFailure, errBroken, errStopping, errWait); err != nil {
+	sibling, errSibling := siblings.ProcessOf(r)
+	if err := cmp.Or(release.CheckFolder(f.Prefix), errFailure, errBroken, errStopping, errWait, errSibling); err != nil {
 		return nil, err
 	}
 	if !r.Params.Has("wait") {
 		wait = time.Minute
 	}
-	content, version, err := m.machines.Do(r.Context(), f, release.Poll{
+	content, err := m.machines.Do(r.Context(), f, release.Poll{
 		Machine: machine, Version: r.Params.Get("version"), Error: failure, Broken: broken, Wait: wait,
-		Process: r.Params.Get("process"), Stopping: stopping,
+		Process: r.Params.Get("process"), Stopping: stopping, Sibling: sibling, Minimal: r.Header.Get("Prefer") == "return=minimal",
 	})
 	if err != nil {
 		return nil, explainSize(err)
 	}
-	c := apiclient.Configuration{Version: version, Release: content.Release, Candidate: content.Candidate, FolderKeys: noKeys()}
+	siblings.SetToken(r, content.Group)
+	if content.Unchanged {
+		return nil, nil
+	}
+	c := apiclient.Configuration{Version: content.Version, Release: content.Release, Candidate: content.Candidate, FolderKeys: noKeys()}
 	for name, value := range content.Keys {
 		addKey(c.FolderKeys, f.Prefix, name, value)
 	}
