@@ -279,10 +279,16 @@ paths:
         - {name: process, in: query, schema: {type: string}, description: A random text that the program chooses at each start. It reveals processes that share a name.}
         - {name: stopping, in: query, schema: {type: boolean}, description: 'The program is stopping in order. Its report is withdrawn, and the request does not wait.'}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
+        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper and group.'}
+        - {name: Prefer, in: header, schema: {type: string}, description: 'With return=minimal, an unchanged version has the status 204.'}
       responses:
         "200":
-          description: Success.
+          description: The content that the machine must use.
+          headers:
+            Kvorum-Group: {schema: {type: string}, description: Present if the service has had several processes. Send it back as the field group.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Configuration'}}}
+        "204":
+          description: 'With Prefer: the version has not changed.'
         "409":
           description: The folder lacks the keys of the version, and this store has never had them.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
@@ -747,9 +753,13 @@ paths:
         - {name: delay, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Time before the retry; the default doubles with each attempt.}
         - {name: error, in: query, schema: {type: string}, description: Why the attempt has failed.}
         - {name: interrupted, in: query, schema: {type: boolean}, description: 'The job is not at fault: the attempt does not count, and the default delay is 0.'}
+        - {name: Kvorum-Streak, in: header, schema: {type: string}, description: 'The text new after a start or a success, and otherwise this header of the last response.'}
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Pause-Ms: {schema: {type: integer, format: int64}, description: 'The worker seems to be broken, and should wait this long before its next take.'}
+            Kvorum-Streak: {schema: {type: string}, description: Describes the worker's failures since its last success.}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueReleased'}}}
         "410":
           description: The claim has expired or ended.
@@ -1338,6 +1348,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
+        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper and group.'}
       responses:
         "204":
           description: Success.
@@ -1364,9 +1375,12 @@ paths:
         - {name: owner, in: query, schema: {type: string}, description: Describes the client.}
         - {name: failed, in: query, schema: {type: boolean}, description: The instance should get no traffic.}
         - {name: failing, in: query, schema: {type: string}, description: 'Why the instance should get no traffic. Unless it is empty, it implies failed.'}
+        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper and group.'}
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Group: {schema: {type: string}, description: Present if the service has had several processes. Send it back as the field group.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ServicesResult'}}}
         "409":
           description: Another program has written the key.
