@@ -255,6 +255,9 @@ func (c *Client) authenticate(ctx context.Context, login Login, timeout time.Dur
 	body, _ := json.Marshal(login)
 	q := Request{Method: http.MethodPost, Path: "session", Body: body, Idempotent: true, Timeout: timeout}
 	r, err := c.send(ctx, q, true)
+	if err == nil && r.Status == http.StatusNotFound { // a proxy in front of etcd has only the JSON gateway's route
+		return c.authenticateAtGateway(ctx, q, rejection(q, r))
+	}
 	if err == nil {
 		err = rejection(q, r)
 	}
@@ -270,6 +273,23 @@ func (c *Client) authenticate(ctx context.Context, login Login, timeout time.Dur
 		}
 	}
 	return token, nil
+}
+
+// authenticateAtGateway sends a login to the JSON gateway. It returns missing if the server does not have that either.
+func (c *Client) authenticateAtGateway(ctx context.Context, q Request, missing error) (token string, _ error) {
+	q.Path = "/v3/auth/authenticate"
+	r, err := c.send(ctx, q, true)
+	if err != nil {
+		return "", err
+	}
+	if e, ok := errors.AsType[*Error](rejection(q, r)); ok && e.Message != "" && e.Status != http.StatusNotFound {
+		return "", e
+	}
+	var response struct{ Token string }
+	if json.Unmarshal(r.Body, &response) != nil || response.Token == "" {
+		return "", missing
+	}
+	return response.Token, nil
 }
 
 // Send sends a request as it is, and returns the first response, whatever its status. It skips only learners.

@@ -30,6 +30,9 @@ type Options struct {
 	Proxy   bool // the application uses a proxy
 	Distant bool // a round trip between members takes 60 ms
 
+	// Namespace is that of the proxy. With Secure, the application may use all of it instead of Grants, and has a quota of leases.
+	Namespace string
+
 	// Secure enables TLS and authentication. The application is the user "app", who has only Grants.
 	Secure bool
 	Grants []string // as for EnableUsers
@@ -46,6 +49,9 @@ type Options struct {
 
 // roundTrip is the distance between the members of a distant cluster.
 const roundTrip = 60 * time.Millisecond
+
+// LeaseQuota limits the application of a secure cluster with a namespace.
+const LeaseQuota = 20
 
 // timeout bounds each wait. It is generous, for a busy machine.
 const timeout = 2 * time.Minute
@@ -113,11 +119,15 @@ func (c *Cluster) bootstrap() {
 	if !c.Options.Etcd {
 		c.AwaitFormat()
 	}
-	if c.Options.Secure {
+	switch {
+	case c.Options.Secure && c.Options.Namespace != "":
+		c.EnableUsers(map[string][]string{Application: {"readwrite --prefix " + c.Options.Namespace}})
+		c.Admin().Run(fmt.Sprint("quota set --for-user ", Application, " --leases ", LeaseQuota))
+	case c.Options.Secure:
 		c.EnableUsers(map[string][]string{Application: c.Options.Grants})
 	}
 	if c.Options.Proxy {
-		c.Proxy = c.StartProxy("")
+		c.Proxy = c.StartProxy(c.Options.Namespace)
 	}
 }
 

@@ -20,7 +20,7 @@
 //	u.Run("enqueue mail hello")
 //	worker.Line("^hello$")
 //
-// [Options] select the setting: a proxy, TLS with a limited user, members of the last release, distant members, or etcd as the
+// [Options] select the setting: a proxy, its namespace, TLS with a limited user, members of the last release, distant members, or etcd as the
 // store. InEachSetting runs one test in all of them, on both backends.
 //
 // A method fails the test if it cannot do its work. Everything ends with the test. Except for those of User and Command, call

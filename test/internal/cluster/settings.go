@@ -17,11 +17,13 @@ var settings = []struct {
 	{"proxy", Options{Members: 3, Proxy: true}},
 	{"secure", Options{Members: 3, Secure: true}},
 	{"secure proxy", Options{Members: 3, Secure: true, Proxy: true}},
+	{"namespace", Options{Members: 3, Secure: true, Proxy: true, Namespace: "/team/"}},
 	{"distant", Options{Members: 3, Distant: true}},
 	{"unprivileged", Options{Secure: true, Proxy: true, Unprivileged: true}},
 	{"last release", Options{LastRelease: 1}},
 	{"during an upgrade", Options{Members: 3, LastRelease: 2}},
 	{"etcd", Options{Etcd: true, Proxy: true}},
+	{"secure etcd", Options{Etcd: true, Proxy: true, Secure: true}},
 }
 
 // InEachSetting runs a test in each setting, on virtual time where that is possible. The others belong to the full tier. Where
