@@ -134,7 +134,8 @@ type mirror struct {
 	// the mirror recovers.
 	known map[string]int64
 
-	copied atomic.Int64
+	isFollowing bool // the first copy is complete
+	copied      atomic.Int64
 }
 
 // report prints how many changes were copied, every 30 seconds until ctx ends.
@@ -158,6 +159,7 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 	var causes outage.Causes
 	o.Apply = func(u view.Update) error {
 		causes.End()
+		m.isFollowing = true
 		if len(u.Events) == 0 {
 			return nil
 		}
@@ -317,10 +319,30 @@ func (t *transaction) commit(ctx context.Context) error {
 	if len(t.ops) == 0 {
 		return nil
 	}
-	if _, err := t.mirror.to.Txn(ctx).Then(t.ops...).Commit(); err != nil {
+	if err := t.mirror.write(ctx, t.ops); err != nil {
 		return t.mirror.explain(err)
 	}
 	t.mirror.copied.Add(int64(len(t.ops)))
 	t.ops, t.size = nil, 0
 	return nil
+}
+
+// write executes a transaction at the destination. After the first copy, it waits if that has no space.
+func (m *mirror) write(ctx context.Context, ops []clientv3.Op) error {
+	var causes outage.Causes
+	for full := failover.SpaceBackoff(); ; {
+		_, err := m.to.Txn(ctx).Then(ops...).Commit()
+		if err == nil && causes.End() {
+			cli.Logf(m.cmd, "The destination accepts writes again.")
+		}
+		if !m.isFollowing || !failover.OutOfSpace(err) {
+			return err
+		}
+		if causes.Add(err) {
+			cli.Logf(m.cmd, "Waiting for space at the destination: %v.", err)
+		}
+		if !full.Wait(ctx) {
+			return err
+		}
+	}
 }

@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // ErrUnavailable is the error of a call that reached no member, or was handed back. Clients recognize by its text that
@@ -68,6 +70,15 @@ func Transient(err error) bool {
 	return s.Code() == codes.Unavailable || s.Code() == codes.Canceled || isTimeout(err) ||
 		(s.Code() == codes.Internal && isReset(err)) ||
 		is(rpctypes.ErrTooManyRequests) || is(rpctypes.ErrNotLeader)
+}
+
+// OutOfSpace reports whether a write was rejected for a full disk or quota. That ends when space is freed, so a program that is
+// already serving waits for it. A single operation reports it at once, which is why it is not Transient.
+func OutOfSpace(err error) bool { return isFault(err, fault.NoSpace, fault.LeaseQuota) }
+
+// SpaceBackoff returns the pauses between attempts after OutOfSpace. They are long, since an operator may have to act.
+func SpaceBackoff() pause.Backoff {
+	return pause.Backoff{Min: 250 * time.Millisecond, Max: 5 * time.Second}
 }
 
 // Misdirected reports whether a request was rejected, without being executed, by a server that the client should not be using: a

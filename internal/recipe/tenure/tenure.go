@@ -22,8 +22,11 @@ package tenure
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
 // GraceMax is the longest time that a holder gets to stop.
@@ -33,6 +36,7 @@ const GraceMax = 3 * time.Second
 var (
 	ErrExpiring = errors.New("its session expired")
 	ErrGone     = errors.New("its key or lease was deleted")
+	ErrNoSpace  = errors.New("a full disk or quota has prevented its renewal") // wrapped together with the store's error
 )
 
 // Tenure is the time for which something is held. It is safe for concurrent use.
@@ -49,6 +53,7 @@ type Tenure struct {
 		sync.Mutex
 		renewed time.Time
 		carried time.Time // the last argument of Confirm
+		noSpace error     // has rejected a renewal since the last confirmed one, or nil
 	}
 }
 
@@ -135,6 +140,10 @@ func (t *Tenure) renewOnce(ctx context.Context, renew func(context.Context) erro
 	if err := renew(ctx); err != nil {
 		if errors.Is(err, ErrGone) {
 			t.lose(ErrGone)
+		} else if failover.OutOfSpace(err) {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			t.mu.noSpace = err
 		}
 		return
 	}
@@ -145,7 +154,7 @@ func (t *Tenure) extend(sent time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if sent.After(t.mu.renewed) {
-		t.mu.renewed = sent
+		t.mu.renewed, t.mu.noSpace = sent, nil
 	}
 	select {
 	case t.extended <- struct{}{}:
@@ -179,9 +188,18 @@ func (t *Tenure) AfterLoss(f func(cause error)) { context.AfterFunc(t.lost, func
 // just been resumed and no timer has fired yet.
 func (t *Tenure) Err() error {
 	if !time.Now().Before(t.stopTime()) {
-		t.lose(ErrExpiring)
+		t.lose(t.expiryCause())
 	}
 	return context.Cause(t.lost)
+}
+
+func (t *Tenure) expiryCause() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.noSpace != nil {
+		return fmt.Errorf("%w (%w)", ErrNoSpace, t.mu.noSpace)
+	}
+	return ErrExpiring
 }
 
 // End makes the holder stop as after a loss, with a cause of the caller's choice.

@@ -53,7 +53,7 @@ type Worker struct {
 	streak streak
 }
 
-// Run processes jobs until ctx ends or a request is rejected, and then waits for the running ones.
+// Run processes jobs until ctx ends or a request is rejected for good, and then waits for the running ones.
 func (w *Worker) Run(ctx context.Context) error {
 	host, _ := os.Hostname()
 	w.name = strings.ToValidUTF8(fmt.Sprintf("%s on %s (PID %d)", filepath.Base(w.Program), host, os.Getpid()), "")
@@ -76,6 +76,7 @@ type Job struct {
 func (w *Worker) loop(ctx context.Context) error {
 	var (
 		retry pause.Backoff
+		full  = failover.SpaceBackoff()
 		id    takeID
 	)
 	wait := pollTime
@@ -98,6 +99,11 @@ func (w *Worker) loop(ctx context.Context) error {
 				w.Logf("cannot take jobs, retrying: %v", err)
 			}
 			retry.Wait(ctx)
+		case failover.OutOfSpace(err) && !w.Drain:
+			if w.outage.Add(err) {
+				w.Logf("cannot take jobs until there is space (\"%s doctor\" says what is full): %v", w.CLI, err)
+			}
+			full.Wait(ctx)
 		case err != nil, w.Drain:
 			return err
 		default:
@@ -140,12 +146,15 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 	}
 	claim := tenure.Keep(w.TTL, j.claimed, func(ctx context.Context) error { return w.renew(ctx, j) }, nil)
 	result := w.Execute(ctx, j, claim)
+	if lost := claim.Err(); errors.Is(lost, tenure.ErrNoSpace) && !errors.Is(result.Failure, lost) { // a handler may return any error
+		w.Logf("job %d: the claim was lost, because %v", j.ID, lost)
+	}
 	claim.Close()
 
 	reporting, cancel := w.reportingContext(ctx)
 	defer cancel()
 	if result.Failure != nil {
-		w.reportFailure(reporting, j, result, ctx.Err() != nil)
+		w.reportFailure(reporting, ctx, j, result)
 	} else if err := persist(reporting, func() error { return w.acknowledge(reporting, j) }); err != nil {
 		w.Logf("job %d is done, but may be delivered again: its acknowledgement was not confirmed: %v", j.ID, err)
 	}
@@ -172,16 +181,21 @@ func (w *Worker) reportingContext(ctx context.Context) (context.Context, context
 	}
 }
 
-func (w *Worker) reportFailure(ctx context.Context, j *Job, result Result, isStopping bool) {
+// reportFailure releases a job. That is a write, so it waits for space until running ends, which is when the worker stops.
+func (w *Worker) reportFailure(ctx, running context.Context, j *Job, result Result) {
 	w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
 	how := queue.Release{Delay: queue.BackOff, Error: result.Failure.Error(), Interrupted: result.Interrupted}
-	if isStopping || result.Interrupted {
+	if running.Err() != nil || result.Interrupted {
 		how.Delay = 0 // the job is probably not at fault
 	}
 	var released queue.Released
 	release := func() (err error) {
-		released, err = w.release(ctx, j, how)
-		return err
+		for full := failover.SpaceBackoff(); ; {
+			released, err = w.release(ctx, j, how)
+			if !failover.OutOfSpace(err) || w.Drain || !full.Wait(running) {
+				return err
+			}
+		}
 	}
 	if err := persist(ctx, release); StatusOf(err) == http.StatusBadRequest && how.Interrupted {
 		w.Logf("job %d uses up an attempt, because the server has an earlier version", j.ID)
