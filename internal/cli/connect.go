@@ -26,6 +26,7 @@ type options struct {
 	warnings    io.Writer
 	onlyShows   bool
 	noDeadline  bool
+	paged       bool
 	lazy        bool
 	outlasts    func(error) bool // may be nil
 
@@ -44,6 +45,10 @@ func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
 
 // NoDeadline lets the function of Connect run for longer than --command-timeout.
 func NoDeadline(o *options) { o.noDeadline = true }
+
+// Paged is for a command whose number of requests grows with the data. --command-timeout then applies to each call of
+// Session.Store, as it does to each Session.Request.
+func Paged(o *options) { o.noDeadline, o.paged = true, true }
 
 // Lazy connects and logs in only with the first request, for commands that must start during an outage or use only
 // HTTP. The command explains outages itself.
@@ -81,6 +86,9 @@ func (a *App) Connect(cmd *cobra.Command, do func(context.Context, *Session) err
 	}
 	defer s.Close()
 
+	if o.paged {
+		s.Store = s.Store.WithCallTimeout(a.CommandTimeout)
+	}
 	ctx := cmd.Context()
 	if !o.noDeadline {
 		var cancel context.CancelFunc

@@ -37,7 +37,7 @@ To take a lock from its holder, revoke the lease that is shown as ID.`,
 					return err
 				}
 				return a.Print(cmd, details(l))
-			}, cli.Needs(rights.Read(rights.Lock(args[0]))))
+			}, cli.Paged, cli.Needs(rights.Read(rights.Lock(args[0]))))
 		},
 	}, inUse)
 }
@@ -67,7 +67,7 @@ func list(a *cli.App, cmd *cobra.Command) error {
 					"Give a name to see one lock.")
 		}
 		return a.Print(cmd, overview(all))
-	})
+	}, cli.Paged)
 }
 
 func overview(all lock.Listing) printer.Output {

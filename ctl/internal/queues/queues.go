@@ -7,7 +7,9 @@ package queues
 import (
 	"context"
 	"fmt"
+	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,12 +17,36 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 )
 
-// action is a subcommand of queues. id is that of a job, or queue.All.
-type action func(ctx context.Context, s coord.Store, name string, id int64) (printer.Output, error)
+// action is a subcommand of queues.
+type action func(context.Context, request) (printer.Output, error)
+
+// request is what an action works on.
+type request struct {
+	cmd *cobra.Command
+	*cli.Session
+	name string
+	id   int64 // of a job, or queue.All
+}
+
+// bar returns a progress bar for some of the queue's jobs. count returns their number.
+func (r request) bar(ctx context.Context, title string, count func(queue.Info) int64) tty.Bar {
+	if r.id != queue.All || cli.TerminalOf(r.cmd) == io.Discard {
+		return tty.Bar{}
+	}
+	info, _ := queue.Get(ctx, r.Store, r.name) // the action will meet the same error
+	if count(info) <= queue.PageMax {
+		return tty.Bar{}
+	}
+	return tty.NewBar(r.cmd, title, count(info), "jobs")
+}
+
+func countDead(q queue.Info) int64    { return q.Dead }
+func countClaimed(q queue.Info) int64 { return q.Claimed }
 
 // Command returns the command queues.
 func Command(a *cli.App) *cobra.Command {
@@ -49,18 +75,15 @@ func Command(a *cli.App) *cobra.Command {
 	}
 	one, two := cli.OneArg("queue"), cli.Between(2, 2, "a queue and a job")
 	add("show <queue>", "Show the statistics of one queue", "show mail", one, rights.Read, show)
-	add("claims <queue>", "List the jobs that workers have taken", "claims mail", one, rights.Read, listJobs(queue.Claimed))
-	add("dead <queue>", "List the jobs whose last attempt has failed", "dead mail", one, rights.Read, listJobs(queue.Dead))
+	add("claims <queue>", "List the jobs that workers have taken", "claims mail", one, rights.Read, listJobs(queue.Claimed, countClaimed))
+	add("dead <queue>", "List the jobs whose last attempt has failed", "dead mail", one, rights.Read, listJobs(queue.Dead, countDead))
 	add("cat <queue> <job>", "Print the payload of a job", "cat mail 17", two, rights.Read, cat)
 	add("retry <queue> [job|all]", "Retry a dead job, or all of them", "retry mail 17",
-		cli.Between(1, 2, "a queue and optionally a job"), rights.Write, change("Retrying", queue.Retry))
+		cli.Between(1, 2, "a queue and optionally a job"), rights.Write, repair("Retrying", "retried", queue.Retry))
 	discard := add("discard <queue> <job|all>", "Delete a dead job, or all of them", "discard mail all", two,
-		rights.Write, change("Discarded", queue.Discard))
+		rights.Write, repair("Discarded", "discarded", queue.Discard))
 	a.Confirm(discard, cli.About("Discard dead jobs of the queue %q (%s)?"))
-	deletion := add("delete <queue>", "Delete a queue with all its jobs", "delete mail", one, rights.Write, change("Deleted",
-		func(ctx context.Context, s coord.Store, name string, _ int64) (int64, error) {
-			return queue.Delete(ctx, s, name)
-		}))
+	deletion := add("delete <queue>", "Delete a queue with all its jobs", "delete mail", one, rights.Write, deleteQueue)
 	a.Confirm(deletion, cli.About("Delete the queue %q with all its jobs?"))
 	return a.Listing(cmd, nil)
 }
@@ -83,7 +106,7 @@ func list(a *cli.App, cmd *cobra.Command) error {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", all.Warning)
 		}
 		return a.Print(cmd, queueTable(all, all.Queues...))
-	}, cli.Needs(need))
+	}, cli.Paged, cli.Needs(need))
 }
 
 func run(a *cli.App, cmd *cobra.Command, args []string, need func(rights.Subject) rights.Need, do action) error {
@@ -95,12 +118,12 @@ func run(a *cli.App, cmd *cobra.Command, args []string, need func(rights.Subject
 		return err
 	}
 	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-		result, err := do(ctx, s.Store, args[0], id)
+		result, err := do(ctx, request{cmd, s, args[0], id})
 		if err != nil {
 			return err
 		}
 		return a.Print(cmd, result)
-	}, cli.Needs(need(rights.Queue(args[0]))))
+	}, cli.Paged, cli.Needs(need(rights.Queue(args[0]))))
 }
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
@@ -118,20 +141,23 @@ func queueTable(json any, queues ...queue.Info) printer.Output {
 	return printer.Tabular(json, []string{"queue", "waiting", "oldest", "claimed", "delayed", "dead", "total"}, rows)
 }
 
-func show(ctx context.Context, s coord.Store, name string, _ int64) (printer.Output, error) {
-	info, err := queue.Get(ctx, s, name)
+func show(ctx context.Context, r request) (printer.Output, error) {
+	info, err := queue.Get(ctx, r.Store, r.name)
 	return queueTable(info, info), err
 }
 
-func listJobs(read func(context.Context, coord.Store, string, int64) (queue.Page, error)) action {
-	return func(ctx context.Context, s coord.Store, name string, _ int64) (printer.Output, error) {
+func listJobs(read func(context.Context, coord.Store, string, int64) (queue.Page, error), count func(queue.Info) int64) action {
+	return func(ctx context.Context, r request) (printer.Output, error) {
+		bar := r.bar(ctx, "Reading", count)
+		defer bar.Finish()
 		all := queue.Page{Jobs: []queue.Job{}}
 		for more := true; more; more = all.Next != 0 {
-			page, err := read(ctx, s, name, all.Next)
+			page, err := read(ctx, r.Store, r.name, all.Next)
 			if err != nil {
 				return printer.Output{}, err
 			}
 			all.Jobs, all.Next = append(all.Jobs, page.Jobs...), page.Next
+			bar.Set(int64(len(all.Jobs)))
 		}
 		var rows [][]string
 		for _, j := range all.Jobs {
@@ -144,15 +170,33 @@ func listJobs(read func(context.Context, coord.Store, string, int64) (queue.Page
 	}
 }
 
-func cat(ctx context.Context, s coord.Store, name string, id int64) (printer.Output, error) {
-	body, err := queue.Body(ctx, s, name, id)
+func cat(ctx context.Context, r request) (printer.Output, error) {
+	body, err := queue.Body(ctx, r.Store, r.name, r.id)
 	return printer.Output{JSON: map[string][]byte{"body": body}, Simple: func(p *printer.Printer) { _, _ = p.Write(body) }}, err
 }
 
-func change(verb string, do func(context.Context, coord.Store, string, int64) (int64, error)) action {
-	return func(ctx context.Context, s coord.Store, name string, id int64) (printer.Output, error) {
-		n, err := do(ctx, s, name, id)
-		simple := func(p *printer.Printer) { p.Linef("%s %s.", verb, printer.Plural(int(n), "job", "jobs")) }
-		return printer.Output{JSON: queue.Count{Jobs: n}, Simple: simple}, err
+// repair returns an action that changes dead jobs. verb begins its result, and participle describes the jobs after a failure.
+func repair(verb, participle string, do queue.Repair) action {
+	return func(ctx context.Context, r request) (printer.Output, error) {
+		bar := r.bar(ctx, "Dead jobs", countDead)
+		n, err := do(ctx, r.Store, r.name, r.id, bar.Set)
+		bar.Finish()
+		if err == nil || n == 0 {
+			return counted(verb, n), err
+		}
+		f := r.Explain(ctx, err) // the failed request may have changed another page
+		done := fmt.Sprintf("The command has %s at least %s. Run it again for the rest.", participle, printer.Plural(int(n), "job", "jobs"))
+		f.Hint = strings.TrimSpace(done + "\n" + f.Hint)
+		return printer.Output{}, f
 	}
+}
+
+func deleteQueue(ctx context.Context, r request) (printer.Output, error) {
+	n, err := queue.Delete(ctx, r.Store, r.name)
+	return counted("Deleted", n), err
+}
+
+func counted(verb string, n int64) printer.Output {
+	simple := func(p *printer.Printer) { p.Linef("%s %s.", verb, printer.Plural(int(n), "job", "jobs")) }
+	return printer.Output{JSON: queue.Count{Jobs: n}, Simple: simple}
 }

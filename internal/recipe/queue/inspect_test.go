@@ -45,15 +45,15 @@ func TestDeadJobs_AreListedRetriedAndDiscardedAcrossPages(t *testing.T) {
 		}
 		c.wantPages(Dead, total)
 
-		if n, err := Discard(t.Context(), c.store.Store, name, 1); n != 1 || err != nil {
+		if n, err := Discard(t.Context(), c.store.Store, name, 1, nil); n != 1 || err != nil {
 			t.Fatalf("discarded %d: %v", n, err)
 		}
 		_, errBody := Body(t.Context(), c.store.Store, name, 1)
-		_, errRetry := Retry(t.Context(), c.store.Store, name, 1)
+		_, errRetry := Retry(t.Context(), c.store.Store, name, 1, nil)
 		if statusOf(errBody) != http.StatusNotFound || statusOf(errRetry) != http.StatusNotFound {
 			t.Errorf("the discarded job: %v; %v", errBody, errRetry)
 		}
-		if n, err := Retry(t.Context(), c.store.Store, name, All); n != total-1 || err != nil {
+		if n, err := Retry(t.Context(), c.store.Store, name, All, nil); n != total-1 || err != nil {
 			t.Fatalf("retried %d: %v", n, err)
 		}
 		c.wantCounts(Info{Waiting: total - 1, Total: total})

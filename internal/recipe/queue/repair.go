@@ -14,24 +14,28 @@ import (
 // All as the ID for Retry and Discard means every dead job.
 const All = 0
 
-// Retry returns dead jobs to their original positions, resets their attempts, and returns their number.
-func Retry(ctx context.Context, s coord.Store, name string, id int64) (int64, error) {
+// A Repair changes one dead job or all of them, page by page. It returns their number, also with an error, and passes the number so
+// far to progress, which may be nil.
+type Repair func(ctx context.Context, s coord.Store, name string, id int64, progress func(int64)) (int64, error)
+
+// Retry is the Repair that returns dead jobs to their original positions, and resets their attempts.
+func Retry(ctx context.Context, s coord.Store, name string, id int64, progress func(int64)) (int64, error) {
 	k := keysOf(name)
-	return changeDead(ctx, s, name, id, func(j Job) kv.Op {
+	return changeDead(ctx, s, name, id, progress, func(j Job) kv.Op {
 		record := queueplan.ParseRecord(j.stored.Value)
 		record.Attempts = 0
 		return kv.Put(k.Of(queueplan.Jobs, j.ID), record.Encode(), 0)
 	})
 }
 
-// Discard deletes dead jobs, and returns their number.
-func Discard(ctx context.Context, s coord.Store, name string, id int64) (int64, error) {
-	return changeDead(ctx, s, name, id, func(j Job) kv.Op { return kv.Delete(keysOf(name).Of(queueplan.Body, j.ID)) })
+// Discard is the Repair that deletes dead jobs.
+func Discard(ctx context.Context, s coord.Store, name string, id int64, progress func(int64)) (int64, error) {
+	return changeDead(ctx, s, name, id, progress, func(j Job) kv.Op { return kv.Delete(keysOf(name).Of(queueplan.Body, j.ID)) })
 }
 
 // changeDead deletes the keys of dead jobs, each together with another operation.
 func changeDead(
-	ctx context.Context, s coord.Store, name string, id int64, with func(Job) kv.Op,
+	ctx context.Context, s coord.Store, name string, id int64, progress func(int64), with func(Job) kv.Op,
 ) (changed int64, _ error) {
 	k := keysOf(name)
 	for after := max(0, id-1); ; {
@@ -50,6 +54,9 @@ func changeDead(
 			if r.GetResponseTxn().Succeeded {
 				changed++
 			}
+		}
+		if progress != nil {
+			progress(changed)
 		}
 		if err == nil && id != All && changed == 0 {
 			err = coord.Errorf(http.StatusNotFound, "the queue %q has no dead job %d", name, id)

@@ -353,7 +353,7 @@ func servePage(read func(context.Context, coord.Store, string, int64) (Page, err
 	}
 }
 
-func serveDead(change func(context.Context, coord.Store, string, int64) (int64, error)) serveFunc {
+func serveDead(change Repair) serveFunc {
 	return func(r *coord.Request, name string) (_ any, err error) {
 		id := int64(All)
 		if text := r.PathValue("id"); text != "" {
@@ -361,7 +361,7 @@ func serveDead(change func(context.Context, coord.Store, string, int64) (int64, 
 				return nil, err
 			}
 		}
-		n, err := change(r.Context(), r.Store, name, id)
+		n, err := change(r.Context(), r.Store, name, id, nil)
 		return Count{n}, err
 	}
 }
