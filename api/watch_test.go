@@ -293,7 +293,7 @@ func TestWatch_OverHTTP(t *testing.T) {
 
 	m.hub.Close()
 	for how, read := range next {
-		const end = `{"error":{"code":14,"message":"etcdserver: server stopped"`
+		const end = `{"error":{"code":14,"message":"etcdserver: server stopped","grpc_code":14,"http_code":503,"http_status":"Service Unavailable"}}`
 		if got := read(); !strings.HasPrefix(got, end) {
 			t.Errorf("%s: at the end %s, want %s", how, got, end)
 		}

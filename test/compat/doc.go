@@ -1,6 +1,7 @@
 // Package compat tests that clients written for etcd work unchanged. The
 // scripts in testdata contain requests and the responses of etcd 3.7.3. The
 // tests send the same requests to a kvorum process and compare the responses.
+// headers.script does that for request headers, trailers and the errors of streams.
 // testdata/allowed.txt lists the allowed differences and their reasons.
 //
 // The campaign tier ("make compat") adds etcdctl 3.7, built from the module in

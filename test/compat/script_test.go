@@ -10,10 +10,12 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -24,6 +26,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/prototext"
@@ -32,6 +35,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // TestScripts runs each script in testdata with a new server. The commands are:
@@ -40,19 +44,24 @@ import (
 //	grpc Service/Method       send the input, a message in protobuf's text format
 //	http METHOD               send a request to the path in the first line; the rest is its body
 //	watch answers=N           send each line on a watch stream, and print N responses
+//	await-no-leader           wait until the server knows no leader
+//
+// The input of grpc and http may begin with lines of the form "> NAME: VALUE", which are request headers. With the
+// argument headers, they print all headers and trailers of the response. With gzip, grpc compresses its request.
 //
 // Arguments of grpc: times=N repeats the input N times in one message, with
 // {{i}} replaced by the count. field=(a,b) sends a message for each value of a
 // field, in all combinations. calls=N sends N messages, with {{i}}, and prints
 // the last response; until=error stops at the first error.
 //
-// Other arguments: loose hides revisions. as=NAME names the case for
+// Other arguments: loose hides revisions, and quiet all but errors. as=NAME names the case for
 // allowed.txt. cors sends the headers of a web page, and prints the response
 // headers for it. watch uses the stream of the previous watch, or a new one
 // with new; with last it closes the stream for sending.
 //
 // In the input, {{x*100}} is replaced by a hundred x, <<text *100>> by a
-// hundred times the text, and {{member}} by the ID of the server's member.
+// hundred times the text, {{member}} by the ID of the server's member, and
+// {{token}} by the last token that the server has returned.
 func TestScripts(t *testing.T) {
 	if rewriting() && !process.Reference() {
 		t.Fatal("responses are recorded from a real etcd: set -server")
@@ -91,6 +100,8 @@ type script struct {
 	conn   *grpc.ClientConn
 
 	watching *watching
+	token    string      // from the last login
+	header   http.Header // of the current request
 
 	differences []string
 }
@@ -100,7 +111,11 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	if strings.Contains(d.Input, "{{member}}") {
 		d.Input = strings.ReplaceAll(d.Input, "{{member}}", s.member(t))
 	}
+	d.Input = s.cutHeader(d.Input)
 	switch d.Cmd {
+	case "await-no-leader":
+		s.awaitNoLeader(t)
+		return ""
 	case "server":
 		s.start(t, d.CmdArgs)
 		return ""
@@ -112,6 +127,13 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		response = s.http(t, d)
 	default:
 		d.Fatalf(t, "unknown command %q", d.Cmd)
+	}
+	if has(d, "quiet") && !strings.HasPrefix(response, "error") {
+		return ""
+	}
+	if login := tokenField.FindStringSubmatch(response); login != nil {
+		s.token = login[1]
+		response = strings.ReplaceAll(response, s.token, "TOKEN")
 	}
 	response = s.normalise(response)
 	if has(d, "loose") {
@@ -138,6 +160,41 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	s.differences = append(s.differences, fmt.Sprintf("%s: %s\n%s\n-etcd +this server:\n%s",
 		d.Pos, d.Cmd, clip(d.Input), cmp.Diff(lines(d.Expected), lines(response))))
 	return d.Expected
+}
+
+var tokenField = regexp.MustCompile(`\btoken"?:"([^"]+)"`)
+
+// cutHeader sets the headers of the request, and returns the rest of its input.
+func (s *script) cutHeader(input string) string {
+	s.header = http.Header{}
+	for strings.HasPrefix(input, "> ") {
+		var line string
+		line, input, _ = strings.Cut(input[len("> "):], "\n")
+		name, value, _ := strings.Cut(line, ": ")
+		s.header.Add(name, strings.ReplaceAll(value, "{{token}}", s.token))
+	}
+	return input
+}
+
+func (s *script) awaitNoLeader(t *testing.T) {
+	wait.For(t, "the loss of the leader", func() bool {
+		status, err := pb.NewMaintenanceClient(s.conn).Status(t.Context(), &pb.StatusRequest{})
+		return err == nil && status.Leader == 0
+	})
+}
+
+// renderHeader returns a line for each value of some headers or trailers, except those that say nothing about the API.
+func renderHeader(kind string, header map[string][]string) string {
+	var out strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(header)) {
+		if name == "Date" || name == "Content-Length" || strings.HasPrefix(name, "Access-Control-") {
+			continue
+		}
+		for _, value := range header[name] {
+			fmt.Fprintf(&out, "%s %s: %s\n", kind, name, value)
+		}
+	}
+	return out.String()
 }
 
 func lines(text string) []string { return strings.Split(strings.TrimSuffix(text, "\n"), "\n") }
@@ -212,9 +269,22 @@ func (s *script) grpc(t *testing.T, d *datadriven.TestData) string {
 }
 
 // call sends a request whose types come from the descriptors of the API.
-func (s *script) call(t *testing.T, d *datadriven.TestData, name, body string) string {
+func (s *script) call(t *testing.T, d *datadriven.TestData, name, body string) (response string) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTime)
 	defer cancel()
+	for name, values := range s.header {
+		for _, value := range values {
+			ctx = metadata.AppendToOutgoingContext(ctx, name, value)
+		}
+	}
+	var header, trailer metadata.MD
+	options := []grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}
+	if has(d, "gzip") {
+		options = append(options, grpc.UseCompressor(gzip.Name))
+	}
+	if has(d, "headers") {
+		defer func() { response = renderHeader("header", header) + response + renderHeader("trailer", trailer) }()
+	}
 	if meta := argument(d, "meta"); meta != "" {
 		key, value, _ := strings.Cut(meta, ":")
 		ctx = metadata.AppendToOutgoingContext(ctx, key, value)
@@ -240,16 +310,16 @@ func (s *script) call(t *testing.T, d *datadriven.TestData, name, body string) s
 	}
 	resp := newMessage(desc.Output().FullName())
 	if !desc.IsStreamingServer() {
-		if err := s.conn.Invoke(ctx, full, req, resp); err != nil {
+		if err := s.conn.Invoke(ctx, full, req, resp, options...); err != nil {
 			return renderError(err)
 		}
 		return render(resp)
 	}
-	stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, full)
+	stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, full, options...)
 	if err == nil {
 		err = errors.Join(stream.SendMsg(req), stream.CloseSend())
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, RecvMsg returns the reason
 		return renderError(err)
 	}
 	// Servers may split a long response differently: compare the merged one.
@@ -290,7 +360,7 @@ func renderError(err error) string {
 	return fmt.Sprintf("error %s: %s\n", st.Code(), st.Message())
 }
 
-func (s *script) http(t *testing.T, d *datadriven.TestData) string {
+func (s *script) http(t *testing.T, d *datadriven.TestData) (response string) {
 	server := s.running(t)
 	path, body, _ := strings.Cut(expand(d.Input), "\n")
 	method := positional(d, 0)
@@ -298,6 +368,7 @@ func (s *script) http(t *testing.T, d *datadriven.TestData) string {
 	if err != nil {
 		d.Fatalf(t, "%v", err)
 	}
+	maps.Copy(req.Header, s.header)
 	if meta := argument(d, "header"); meta != "" {
 		key, value, _ := strings.Cut(meta, ":")
 		req.Header.Set(key, value)
@@ -320,6 +391,11 @@ func (s *script) http(t *testing.T, d *datadriven.TestData) string {
 	headers := []string{"Content-Type", "Grpc-Metadata-Content-Type", "Allow", "Location"}
 	if has(d, "cors") {
 		headers = append(headers, "Access-Control-Allow-Origin", "Access-Control-Allow-Methods", "Access-Control-Allow-Headers")
+	}
+	if has(d, "headers") {
+		headers = nil
+		out.WriteString(renderHeader("header", resp.Header))
+		defer func() { response += renderHeader("trailer", resp.Trailer) }()
 	}
 	for _, name := range headers {
 		for _, value := range resp.Header.Values(name) {

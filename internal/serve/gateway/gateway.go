@@ -168,7 +168,7 @@ type refusal struct {
 	Message string `json:"message"`
 }
 
-func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 	var direct *runtime.HTTPStatusError
 	code := 0
 	if errors.As(err, &direct) {
@@ -178,7 +178,8 @@ func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w htt
 	if code == 0 {
 		code = runtime.HTTPStatusFromCode(s.Code())
 	}
-	if md, _ := runtime.ServerMetadataFromContext(ctx); md.HeaderMD[requestid.ResultHeader] != nil {
+	md, _ := runtime.ServerMetadataFromContext(ctx)
+	if md.HeaderMD[requestid.ResultHeader] != nil {
 		w.Header().Set(requestid.ResultHeader, md.HeaderMD[requestid.ResultHeader][0])
 	}
 	w.Header().Del("Trailer")
@@ -186,6 +187,13 @@ func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w htt
 	w.Header().Set("Content-Type", "application/json")
 	if s.Code() == codes.Unauthenticated {
 		w.Header().Set("WWW-Authenticate", s.Message())
+	}
+	if strings.Contains(strings.ToLower(r.Header.Get("TE")), "trailers") {
+		for name, values := range md.TrailerMD {
+			name = http.CanonicalHeaderKey(runtime.MetadataTrailerPrefix + name)
+			w.Header().Add("Trailer", name)
+			defer func() { w.Header()[name] = values }() // after the body
+		}
 	}
 	w.WriteHeader(code)
 	// the client may have disconnected
