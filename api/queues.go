@@ -2,12 +2,14 @@ package api
 
 import (
 	"context"
+	"iter"
 	"sort"
 	"strings"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/rpc"
@@ -58,4 +60,25 @@ func (m queueMember) LeaseEpoch() queue.LeaseEpoch {
 		return queue.LeaseEpoch{}
 	}
 	return queue.LeaseEpoch{Term: uint64(s.Term), Interruptions: s.Interruptions}
+}
+
+func (m queueMember) LeasedKeys(ctx context.Context) (iter.Seq[string], error) {
+	ctx, cancel := m.gate.Limited(ctx)
+	defer cancel()
+	if err := m.backend.Barrier(ctx); err != nil {
+		return nil, err
+	}
+	view := m.backend.View()
+	return func(yield func(string) bool) {
+		for l := range view.Leases() {
+			if quotaclass.OfLease(int64(l.ID)) == quotaclass.Ordinary {
+				continue
+			}
+			for key := range view.LeaseKeys(l.ID) {
+				if !yield(key) {
+					return
+				}
+			}
+		}
+	}, nil
 }

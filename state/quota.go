@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"encoding/binary"
 	"iter"
 	"math"
@@ -167,7 +168,7 @@ func (v *View) mayGrant(user string, class quotaclass.Class) bool {
 	if limit <= 0 || int64(v.leases.OwnedBy(user)) < limit {
 		return true
 	}
-	queues := queuesOf(v.auth, user)
+	queues := v.queuesOf(user)
 	if class == quotaclass.Ordinary || len(queues) == 0 {
 		return int64(v.LeasesOf(user)) < limit
 	}
@@ -179,11 +180,17 @@ func (v *View) mayGrant(user string, class quotaclass.Class) bool {
 }
 
 // queuesOf returns the keys of queues that a user may write.
-func queuesOf(users *auth.Set, user string) (queues []Span) {
-	for _, r := range users.Rights(user).Writable() {
+//
+// Any prefix may be the namespace of a proxy. So that not every user has the allowances of queues, a namespace counts only if
+// the permission names its queues, or if it has some.
+func (v *View) queuesOf(user string) (queues []Span) {
+	for _, r := range v.auth.Rights(user).Writable() {
 		key, end := r.Bounds()
-		if part, some := (Span{Key: key, End: end}).Below(subject.Queues); some {
-			queues = append(queues, part)
+		for _, prefix := range subject.QueuesNear(string(key)) {
+			part, some := Span{Key: key, End: end}.Below(prefix)
+			if some && (prefix == subject.Queues || bytes.HasPrefix(key, []byte(prefix)) || v.KeyCount(part) > 0) {
+				queues = append(queues, part)
+			}
 		}
 	}
 	return queues

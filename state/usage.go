@@ -162,7 +162,7 @@ func (p *PrefixUsage) add(u Usage) {
 // LeasesOf returns how many leases count towards a user's quota: those that it has granted, except for those of its
 // queues.
 func (v *View) LeasesOf(user string) int {
-	if len(queuesOf(v.auth, user)) == 0 {
+	if len(v.queuesOf(user)) == 0 {
 		return v.leases.OwnedBy(user)
 	}
 	return v.leases.OwnedIn(user, quotaclass.Ordinary)

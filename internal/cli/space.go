@@ -54,7 +54,7 @@ func quotaHint(quotas apiclient.Quotas) string {
 	var full []string
 	for _, q := range quotas.Prefixes {
 		needed := uint64(1)
-		if strings.HasPrefix(q.Name(), subject.Queues) {
+		if subject.InQueues(q.Name()) {
 			needed = keysOfJob // with its body, ID and delay
 		}
 		if q.KeysMax > 0 && q.Keys+needed > q.KeysMax && len(full) < namedMax {

@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
@@ -211,7 +210,7 @@ func (l list) fitsWithoutHistory(q apiclient.PrefixQuota) bool {
 func (l list) warn(cmd *cobra.Command) {
 	limitsBytes, reached := false, false
 	for _, q := range l.Prefixes {
-		limitsBytes = limitsBytes || (q.BytesMax > 0 && !strings.HasPrefix(q.Name(), subject.Queues))
+		limitsBytes = limitsBytes || (q.BytesMax > 0 && !subject.InQueues(q.Name()))
 		bytes := apiclient.Quotas(l).ChargedBytes(q)
 		reached = reached || (q.BytesMax > 0 && bytes >= q.BytesMax) || (q.KeysMax > 0 && q.Keys >= q.KeysMax)
 	}

@@ -1,8 +1,6 @@
 package apiclient
 
 import (
-	"strings"
-
 	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -30,7 +28,7 @@ func (top Top) Usage() health.Usage {
 			continue
 		}
 		u.Prefixes = append(u.Prefixes, health.PrefixUsage{
-			Prefix: p.Name(), Keys: p.Keys, KeysMax: p.KeysMax, OfQueues: strings.HasPrefix(p.Name(), subject.Queues),
+			Prefix: p.Name(), Keys: p.Keys, KeysMax: p.KeysMax, OfQueues: subject.InQueues(p.Name()),
 			Bytes: p.Bytes, HistoryBytes: p.HistoryBytes, BytesMax: p.BytesMax, Sender: health.ClientName(p.Sender),
 		})
 	}
@@ -41,7 +39,7 @@ func (top Top) Usage() health.Usage {
 func (q Quotas) Usage() (prefixes []health.PrefixUsage, users []health.ClientUsage) {
 	for _, p := range q.Prefixes {
 		prefixes = append(prefixes, health.PrefixUsage{
-			Prefix: p.Name(), Keys: int64(p.Keys), KeysMax: int64(p.KeysMax), OfQueues: strings.HasPrefix(p.Name(), subject.Queues),
+			Prefix: p.Name(), Keys: int64(p.Keys), KeysMax: int64(p.KeysMax), OfQueues: subject.InQueues(p.Name()),
 			Bytes: int64(p.Bytes), HistoryBytes: int64(p.HistoryBytes), BytesMax: int64(p.BytesMax),
 		})
 	}

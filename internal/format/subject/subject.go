@@ -5,7 +5,10 @@
 // holds its endpoints, and the prefix NAME. holds the records of its instances, its drain marks and its election.
 package subject
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // The prefixes of all queues and of all services.
 const (
@@ -19,10 +22,24 @@ const nameBytesMax = 256
 // QueuePrefix returns the prefix of a queue's keys.
 func QueuePrefix(name string) string { return Queues + name + "/" }
 
+// InQueues reports whether all keys with a prefix belong to queues, which may be in the namespace of a proxy.
+func InQueues(prefix string) bool { return strings.Contains(prefix, Queues) }
+
+// QueuesNear returns the prefixes of all queues in the namespaces that a permission suggests by its first key: no namespace, and
+// either the part of that key before "/kvorum/", or the whole key with and without its last slash.
+func QueuesNear(key string) []string {
+	prefixes := []string{Queues, key + Queues, strings.TrimSuffix(key, "/") + Queues}
+	if outer, _, found := strings.Cut(key, "/kvorum/"); found {
+		prefixes = []string{Queues, outer + Queues}
+	}
+	slices.Sort(prefixes)
+	return slices.Compact(prefixes)
+}
+
 // ChargedBytes returns how many of the bytes below a prefix count towards its quota. history is the part of them
 // that a compaction can free. The history of queues consists of finished jobs, and does not count.
 func ChargedBytes[N int64 | uint64](prefix string, bytes, history N) N {
-	if strings.HasPrefix(prefix, Queues) {
+	if InQueues(prefix) {
 		return bytes - min(bytes, history)
 	}
 	return bytes

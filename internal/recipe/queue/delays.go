@@ -2,7 +2,10 @@ package queue
 
 import (
 	"context"
+	"iter"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -47,14 +50,15 @@ type storedDelay struct {
 	overdue  time.Time
 }
 
-// superviseDelays runs endInterruptedDelays in each epoch of leases in which this member leads, until ctx ends.
+// superviseDelays ends the interrupted delays in each epoch of leases in which this member leads, until ctx ends.
 func (m *Module) superviseDelays(ctx context.Context) {
 	for m.member != nil && ctx.Err() == nil {
 		epoch := m.member.LeaseEpoch()
 		during, end := context.WithCancel(ctx)
 		var ending sync.WaitGroup
 		if epoch != (LeaseEpoch{}) {
-			ending.Go(func() { m.endInterruptedDelays(during) })
+			ending.Go(func() { m.endOwnDelays(during) })
+			ending.Go(func() { m.endNamespacedDelays(during) })
 		}
 		for pause.For(ctx, epochInterval) && m.member.LeaseEpoch() == epoch {
 		}
@@ -63,14 +67,50 @@ func (m *Module) superviseDelays(ctx context.Context) {
 	}
 }
 
-// endInterruptedDelays returns when all delays that exist now have ended.
-func (m *Module) endInterruptedDelays(ctx context.Context) {
+// endOwnDelays ends the delays of the queues below Prefix.
+func (m *Module) endOwnDelays(ctx context.Context) {
 	for !m.host.HasKeys(Prefix) { // the member may still be replaying its log
 		if !pause.For(ctx, time.Second) {
 			return
 		}
 	}
-	scan := delayScan{store: m.host.Store.WithCallTimeout(callTimeout)}
+	m.endInterruptedDelays(ctx, nil)
+}
+
+// endNamespacedDelays ends the delays of the queues of proxies with a namespace. Those may be anywhere among the keys, so they are
+// found by their leases.
+func (m *Module) endNamespacedDelays(ctx context.Context) {
+	keys, err := m.member.LeasedKeys(ctx)
+	for ; err != nil; keys, err = m.member.LeasedKeys(ctx) {
+		if !pause.For(ctx, time.Second) {
+			return
+		}
+	}
+	folders := map[string]bool{}
+	for key := range keys {
+		if folder, ok := namespacedDelays(key); ok {
+			folders[folder] = true
+		}
+	}
+	if len(folders) > 0 {
+		m.endInterruptedDelays(ctx, slices.Sorted(maps.Keys(folders)))
+	}
+}
+
+// namespacedDelays returns the folder of a key, if that is a delay of a queue in a namespace.
+func namespacedDelays(key string) (folder string, ok bool) {
+	folder = key[:strings.LastIndexByte(key, '/')+1]
+	start := strings.LastIndex(folder, Prefix)
+	if start <= 0 {
+		return "", false
+	}
+	name, _, _ := strings.Cut(folder[start+len(Prefix):], "/")
+	return folder, folder[start:] == keysOf(name).Folder(queueplan.Delays)
+}
+
+// endInterruptedDelays returns when all delays that exist now have ended. folders is as in delayScan.
+func (m *Module) endInterruptedDelays(ctx context.Context, folders []string) {
+	scan := delayScan{store: m.host.Store.WithCallTimeout(callTimeout), folders: folders}
 	for retry := (pause.Backoff{Min: time.Second, Max: time.Minute}); ctx.Err() == nil; {
 		horizon := time.Now().Add(delayHorizon)
 		soon, hasLater, err := scan.read(ctx, horizon)
@@ -92,7 +132,29 @@ func (m *Module) endInterruptedDelays(ctx context.Context) {
 // wait for a quorum, and the member's own state is at least as new.
 type delayScan struct {
 	store    coord.Store
-	revision int64 // of that read
+	folders  []string // of the delays; nil: those of all queues below Prefix
+	revision int64    // of that read
+}
+
+// allFolders yields the folders to read, and ends with the first error.
+func (s *delayScan) allFolders(ctx context.Context) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for _, folder := range s.folders {
+			if !yield(folder, nil) {
+				return
+			}
+		}
+		if s.folders != nil {
+			return
+		}
+		all := kv.Prefix(Prefix)
+		all.Serializable = true
+		for name, err := range names(ctx, s.store, all) {
+			if !yield(keysOf(name).Folder(queueplan.Delays), err) {
+				return
+			}
+		}
+	}
 }
 
 // read returns the delays that are overdue before a time, in that order, and whether there are others.
@@ -104,13 +166,11 @@ func (s *delayScan) read(ctx context.Context, before time.Time) (soon []storedDe
 		}
 		s.revision = r.Header.Revision
 	}
-	all := kv.Prefix(Prefix)
-	all.Serializable = true
-	for name, err := range names(ctx, s.store, all) {
+	for folder, err := range s.allFolders(ctx) {
 		if err != nil {
 			return nil, false, err
 		}
-		page := kv.Prefix(keysOf(name).Folder(queueplan.Delays))
+		page := kv.Prefix(folder)
 		page.Limit, page.Serializable = delayPage, true
 		for more := true; more; {
 			r, err := s.store.KV.Range(ctx, page)

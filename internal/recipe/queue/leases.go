@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -124,8 +125,16 @@ func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64
 	if err := l.queue.checkReader(ctx, s); err != nil {
 		return 0, err
 	}
-	for {
+	for mayCreate := !strings.HasPrefix(string(l.queue.Keys), Prefix); ; {
 		r, err := s.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.class.LeaseID(rand.Int64()), TTL: seconds})
+		if mayCreate && coord.Is(err, fault.LeaseQuota) {
+			// The allowances for the leases of queues apply to a namespace only once it has a queue. This may be its first job.
+			mayCreate = false
+			counter := l.queue.Last()
+			if _, createErr := s.KV.Txn(ctx, kv.If(kv.Created(counter, 0), kv.Put(counter, []byte("0"), 0))); createErr == nil {
+				continue
+			}
+		}
 		if !coord.Is(err, rpctypes.ErrLeaseExist) {
 			return r.GetID(), err
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -36,6 +37,9 @@ type Member interface {
 	HasQuota(key string) bool
 
 	LeaseEpoch() LeaseEpoch
+
+	// LeasedKeys returns the keys that are attached to the leases of queues, as a linearizable read would. It needs no client.
+	LeasedKeys(context.Context) (iter.Seq[string], error)
 }
 
 // LeaseEpoch changes whenever the TTLs of leases may have started again. It is zero unless the member leads a cluster that accepts writes.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"log/slog"
 	"testing"
 	"testing/synctest"
@@ -59,6 +60,10 @@ type storeMember struct{ store *memstore.Store }
 func (storeMember) Plans(context.Context) bool { return true }
 func (storeMember) HasQuota(string) bool       { return false }
 func (storeMember) LeaseEpoch() LeaseEpoch     { return LeaseEpoch{} }
+
+func (storeMember) LeasedKeys(context.Context) (iter.Seq[string], error) {
+	return func(func(string) bool) {}, nil
+}
 
 func commandOf(ctx context.Context, kind state.Kind, m proto.Message, request []byte) state.Command {
 	c := state.Command{Kind: kind, Request: m}
