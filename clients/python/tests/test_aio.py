@@ -1,0 +1,166 @@
+import asyncio
+import inspect
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import kvorum
+from support import PATIENCE, URL, new_folder, path, read, statuses, store, unique, until
+
+
+async def eventually(condition):
+    return await asyncio.to_thread(until, condition)
+
+
+async def soon(awaitable):
+    return await asyncio.wait_for(awaitable, PATIENCE)
+
+
+class AsyncClient(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+        self.client, self.name = kvorum.aio.Client(URL), unique()
+        self.addAsyncCleanup(self.client.close)
+
+    def test_has_the_same_methods(self):
+        def parameters(kind):
+            methods = {name: method for name, method in vars(kind).items() if not name.startswith("_")}
+            return {name: [(p.name, p.kind) for p in inspect.signature(m).parameters.values()] for name, m in methods.items()}
+
+        self.assertEqual(parameters(kvorum.aio.Client), parameters(kvorum.Client))
+
+    async def test_requests_do_not_use_the_default_executor(self):
+        blocked = threading.Event()
+        self.addCleanup(blocked.set)
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        loop.run_in_executor(None, blocked.wait)
+        revision = await soon(self.client.put(self.name, "a", if_revision=0))
+        self.assertEqual(await self.client.entry(self.name), (b"a", revision))
+        with self.assertRaises(kvorum.ConflictError):
+            await self.client.put(self.name, "b", if_revision=0)
+        self.assertEqual(await self.client.get(self.name, encoding="utf-8"), "a")
+        self.assertTrue(await self.client.delete(self.name, if_revision=revision))
+        await self.client.register(self.name, "one", "10.0.0.1:80")
+        while await self.client.resolve(self.name) != ["10.0.0.1:80"]:
+            await asyncio.sleep(0.05)
+
+    async def test_callbacks_run_on_the_loop_and_are_awaited(self):
+        prefix, loops, config = new_folder("good"), set(), {}
+
+        async def apply(keys):
+            await asyncio.sleep(0.2)
+            config.update(keys)
+
+        def health():
+            loops.add(asyncio.get_running_loop())
+            return asyncio.ensure_future(asyncio.sleep(0.1, config["value"] == "good"))
+
+        await self.client.follow(prefix, "m", path(self.name), apply, health)
+        self.assertEqual(config, {"value": "good"})
+        await eventually(lambda: statuses(prefix) == ["current"])
+        await self.client.put(prefix + "value", "bad")
+        await eventually(lambda: statuses(prefix) == ["failed"])
+        self.assertEqual(loops, {asyncio.get_running_loop()})
+
+    async def test_a_job_is_acknowledged_only_after_its_coroutine(self):
+        attempts = []
+
+        async def handle(job, check):
+            await asyncio.sleep(0.1)
+            attempts.append((job, check.id, check.attempt))
+            if check.attempt == 1:
+                raise SystemExit(1)
+
+        number = await self.client.enqueue(self.name, "job")
+        with self.assertLogs("kvorum") as logs:
+            self.client.work(self.name, handle)
+            await eventually(lambda: len(attempts) == 2 and read("queues/" + self.name)["claimed"] == 0)
+        self.assertEqual(attempts, [(b"job", number, 1), (b"job", number, 2)])
+        self.assertIn("in handle", "".join(logs.output))
+
+    async def test_a_blocked_loop_stops_no_renewal(self):
+        done = asyncio.Event()
+
+        async def handle(job, check):
+            async with self.client.lock(self.name, ttl=6) as (fence, check_lock):
+                time.sleep(8)
+                await self.client.put(self.name, "done", fence=fence)
+                check_lock()
+            check()
+            done.set()
+
+        await self.client.enqueue(self.name, "job", attempts=1)
+        self.client.work(self.name, handle, ttl=6)
+        await soon(done.wait())
+
+    async def test_a_lost_lock_cancels_its_block(self):
+        with self.assertRaises(kvorum.LostError):
+            async with self.client.lock(self.name):
+                holder = read("locks/" + self.name)["holders"][0]
+                store.delete(holder["key"])
+                await asyncio.sleep(PATIENCE)
+        await asyncio.sleep(0.2)  # the task is not cancelled again
+        self.assertEqual(getattr(asyncio.current_task(), "cancelling", lambda: 0)(), 0)
+
+    async def test_a_cancelled_wait_leaves_the_line(self):
+        async def acquire():
+            async with self.client.lock(self.name):
+                self.fail("it has acquired the lock")
+
+        async with self.client.lock(self.name):
+            with self.assertRaises(kvorum.BusyError):
+                async with self.client.lock(self.name, wait=0):
+                    pass
+            waiter = asyncio.create_task(acquire())
+            await eventually(lambda: read("locks/" + self.name)["waiting"] == 1)
+            waiter.cancel()
+            await eventually(lambda: read("locks/" + self.name)["waiting"] == 0)
+        async with self.client.lock(self.name, wait=0):
+            pass
+
+    async def test_a_cancelled_job_is_not_acknowledged(self):
+        started, cancelled = asyncio.Queue(), asyncio.Queue()
+
+        async def handle(job, check):
+            started.put_nowait(job)
+            try:
+                await asyncio.sleep(2 * PATIENCE)
+            except asyncio.CancelledError:  # a common way to end a task
+                cancelled.put_nowait(job)
+
+        await self.client.enqueue(self.name, "lost")
+        self.client.work(self.name, handle)
+        await soon(started.get())
+        await self.client.call("DELETE", "queues/" + self.name)
+        self.assertEqual(await soon(cancelled.get()), b"lost")
+
+        await self.client.enqueue(self.name, "closed", attempts=1)
+        await soon(started.get())
+        await self.client.close()
+        self.assertEqual(cancelled.get_nowait(), b"closed")
+        self.assertEqual(read("queues/" + self.name)["waiting"], 1)
+
+    async def test_generators_are_refused(self):
+        async def generate(job, check):
+            yield
+
+        with self.assertRaises(TypeError):
+            self.client.work(self.name, generate)
+        with self.assertRaises(TypeError):
+            await self.client.follow(new_folder("a"), "m", path(self.name), lambda keys: generate(keys, None))
+
+
+class WithoutLoop(unittest.TestCase):
+    def test_a_closed_loop_costs_no_attempt(self):
+        name = unique()
+
+        async def main():
+            kvorum.aio.Client(URL).work(name, lambda job, check: None)
+
+        with self.assertLogs("kvorum", "ERROR") as logs:
+            asyncio.run(main())
+            store.enqueue(name, "job", attempts=1)
+            until(lambda: logs.output and read("queues/" + name)["waiting"] == 1)
+        self.assertIn("event loop was closed", logs.output[0])

@@ -1,0 +1,172 @@
+import os
+import subprocess
+import sys
+import textwrap
+import unittest
+
+from support import PATIENCE, URL, directory, new_folder, read, statuses, store, unique, until
+
+PRELUDE = """
+import multiprocessing, os, sys, time, kvorum
+url, name, prefix = sys.argv[1:]
+client, config = kvorum.Client(url), {}
+
+def say(*words):
+    os.write(1, (" ".join(map(str, words)) + "\\n").encode())
+
+def until(condition):
+    while not condition():
+        time.sleep(0.05)
+"""
+
+
+class Fork(unittest.TestCase):
+    def run_program(self, source):
+        self.name, self.prefix = unique(), new_folder("old")
+        command = [sys.executable, "-W", "ignore", "-c", PRELUDE + textwrap.dedent(source), URL, self.name, self.prefix]
+        self.program = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=directory.name, start_new_session=True
+        )
+        self.addCleanup(self.kill)
+
+    def kill(self):
+        try:
+            os.killpg(self.program.pid, 9)
+        except ProcessLookupError:
+            pass
+        self.program.communicate()
+
+    def expect(self, line):
+        self.assertEqual(self.program.stdout.readline().strip(), line)
+
+    def proceed(self):
+        print(file=self.program.stdin, flush=True)
+
+    def instances(self):
+        return len(read("services/" + self.name)["instances"])
+
+    def test_a_child_follows_and_outlives_its_parent(self):
+        self.run_program("""
+            client.follow(prefix, "m", name, config.update)
+            client.register(name, "one", "10.0.0.1:80")
+            until(lambda: client.resolve(name))
+            if os.fork():
+                until(lambda: client.get(name))
+                client.close()
+                sys.exit()
+            say("forked")
+            until(lambda: config["value"] == "new" and len(client.resolve(name)) == 2)
+            say("current")
+            input()
+        """)
+        self.expect("forked")
+        store.put(self.prefix + "value", "new")
+        store.call("PUT", f"services/{self.name}/two", addr="10.0.0.2:80", ttl=600)
+        self.expect("current")
+        until(lambda: statuses(self.prefix) == ["current"])
+        store.put(self.name, "stop")
+        self.assertEqual(self.program.wait(PATIENCE), 0)
+        self.assertEqual((self.instances(), statuses(self.prefix)), (2, ["current"]))
+        self.proceed()
+        self.expect("")
+        self.assertEqual((self.instances(), statuses(self.prefix)), (1, []))
+
+    def test_a_change_is_not_confirmed_before_a_new_child_has_it(self):
+        self.run_program("""
+            parent = os.getpid()
+            def apply(keys):
+                if os.getpid() != parent:
+                    time.sleep(2)
+                    client.put(name, keys["value"])
+            client.follow(prefix, "m", name, apply)
+            input()
+            if os.fork():
+                client.put(prefix + "value", "new")
+                say("changed")
+            time.sleep(600)
+        """)
+        until(lambda: statuses(self.prefix) == ["current"])
+        self.proceed()
+        self.expect("changed")
+        until(lambda: statuses(self.prefix) == ["current"])
+        self.assertEqual(store.get(self.name), b"new")
+
+    def test_a_lock_stays_with_the_parent(self):
+        self.run_program("""
+            with client.lock(name) as (fence, check):
+                if not os.fork():
+                    try:
+                        check()
+                    except kvorum.LostError:
+                        say("lost")
+                    sys.exit()
+                os.wait()
+                client.put(name, "x", fence=fence)
+                say("held")
+        """)
+        self.expect("lost")
+        self.expect("held")
+
+    def test_a_worker_stays_with_the_parent(self):
+        self.run_program("""
+            parent = os.getpid()
+            def handle(job, check):
+                if job == b"fork":
+                    if not os.fork():
+                        return
+                    os.wait()
+                    check()
+                say(job.decode(), os.getpid() == parent, check.attempt)
+            client.work(name, handle)
+            os.fork()
+            time.sleep(600)
+        """)
+        for job in ["fork", "a", "b", "c", "d"]:
+            store.enqueue(self.name, job)
+            self.expect(job + " True 1")
+
+    def test_a_pool_follows_and_leaves_no_report(self):
+        self.run_program("""
+            def await_change():
+                until(lambda: config["value"] == "new")
+                return config["value"]
+            with client:
+                client.follow(prefix, "m", name, config.update)
+                client.register(name, "one", "10.0.0.1:80")
+                with multiprocessing.get_context("fork").Pool(1) as pool:
+                    say("forked")
+                    say(pool.apply(await_change))
+        """)
+        self.expect("forked")
+        store.put(self.prefix + "value", "new")
+        self.expect("new")
+        self.assertEqual(self.program.wait(PATIENCE), 0)
+        self.assertEqual((self.instances(), statuses(self.prefix)), (0, []))
+
+    def test_a_childs_own_follow_replaces_the_inherited_one(self):
+        self.run_program("""
+            calls = []
+            client.follow(prefix, "parent", name, lambda keys: calls.append("inherited"))
+            if not os.fork():
+                calls.clear()
+                kvorum.Client(url).follow(prefix, "child", name + "-child", config.update)
+                say("following")
+                until(lambda: config["value"] == "new")
+                time.sleep(2)
+                say(len(calls))
+            time.sleep(600)
+        """)
+        self.expect("following")
+        store.put(self.prefix + "value", "new")
+        self.expect("0")
+
+    def test_an_uncaught_exception_is_a_crash_despite_atexit(self):
+        self.run_program("""
+            import atexit
+            atexit.register(client.close)
+            client.follow(prefix, "m", name, config.update)
+            sys.excepthook = lambda *_: None
+            raise RuntimeError
+        """)
+        self.assertEqual(self.program.wait(PATIENCE), 1)
+        self.assertEqual(len(statuses(self.prefix)), 1)
