@@ -32,7 +32,10 @@ func TestFrameworks(t *testing.T) {
 	in := install(t)
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { t.Run("asyncio and forks", func(t *testing.T) { testPython(t, in) }) })
+	running.Go(func() {
+		t.Run("first programs", func(t *testing.T) { testFirstPrograms(t, in) })
+		t.Run("asyncio and forks", func(t *testing.T) { testPython(t, in) })
+	})
 
 	s := startShops(t, in, programs, express)
 	registered := s.registrations()
@@ -302,7 +305,7 @@ func (s *shops) requireEachJobOnce() {
 // crashWorkers kills one worker of each shop under a candidate. Its server replaces it, and its sibling is healthy.
 func (s *shops) crashWorkers() {
 	for _, one := range s.shops {
-		if one.isSingle || one.flags != "" { // a worker that is being recycled may already have announced its end
+		if one.isSingle || strings.Contains(one.flags, "--max-requests") { // a worker that is being recycled may already have announced its end
 			continue
 		}
 		rollout := s.startManualRollout("Crash "+one.machine, "machine="+one.machine)

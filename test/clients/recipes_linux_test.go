@@ -24,12 +24,12 @@ const recipesPage = "../../docs/guides/frameworks.md"
 // A recipe is a section of that page, and the machine on which it runs.
 type recipe struct {
 	machine, title string
-	flags          string // that the section mentions
+	flags          string // added to its command
 	isSingle       bool   // it has one process, and no reload
 }
 
 var recipes = []recipe{
-	{machine: "fastapi", title: "FastAPI with uvicorn"},
+	{machine: "fastapi", title: "FastAPI with uvicorn", flags: "--no-access-log"},
 	{machine: "flask", title: "Flask with gunicorn"},
 	{machine: "preload", title: "Flask with gunicorn", flags: "--preload --max-requests 40"},
 	{machine: "express", title: "Express with Node's cluster"},
@@ -91,6 +91,20 @@ func (s *shop) start() {
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = s.dir, append(os.Environ(), s.variables...), &syscall.SysProcAttr{Setpgid: true}
 	s.server = cluster.Launch(s.t, cmd)
 	s.t.Cleanup(func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }) // the group may have ended
+}
+
+// testFirstPrograms runs the programs with which the guide to the libraries begins.
+func testFirstPrograms(t *testing.T, in installation) {
+	c := cluster.Start(t, cluster.Options{Proxy: true})
+	sources := map[string]string{}
+	for _, file := range printedFile.FindAllStringSubmatch(read(t, "../../docs/guides/languages.md"), -1) {
+		sources[file[2]] = strings.ReplaceAll(file[1], "http://127.0.0.1:23790", c.Proxy.URL)
+	}
+	for i, name := range []string{"hello.py", "hello.mjs", "Hello.java"} {
+		cmd := in.languages()[i].command(string(in), cluster.WriteFile(t, string(in), name, sources[name]))
+		cluster.Launch(t, cmd).Ends(0, "blue")
+	}
+	c.Admin().Want("GET queues/mail", "", 200, `"waiting":3`)
 }
 
 // workers returns the children of the server, without the resource tracker of Python's multiprocessing.
