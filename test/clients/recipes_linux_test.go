@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -101,7 +102,9 @@ func testFirstPrograms(t *testing.T, in installation) {
 		sources[file[2]] = strings.ReplaceAll(file[1], "http://127.0.0.1:23790", c.Proxy.URL)
 	}
 	for i, name := range []string{"hello.py", "hello.mjs", "Hello.java"} {
-		cmd := in.languages()[i].command(string(in), cluster.WriteFile(t, string(in), name, sources[name]))
+		l := in.languages()[i]
+		l.runtime = slices.DeleteFunc(l.runtime, func(flag string) bool { return strings.Contains(flag, "trustStore") })
+		cmd := l.command(string(in), cluster.WriteFile(t, string(in), name, sources[name]))
 		cluster.Launch(t, cmd).Ends(0, "blue")
 	}
 	c.Admin().Want("GET queues/mail", "", 200, `"waiting":3`)
