@@ -8,7 +8,8 @@ import { transact } from './store.js';
  * @typedef {{ key: string, before: string | null, value: string | null, conflict?: string }} Change
  * @typedef {{ keys: number, txn: { compare: { key: string, range_end?: string }[] } }} Step
  * @typedef {{ keys: number, conflicts: number, owned: number, later: number, warnings: string[], changes: Change[],
- *   leases: object[], steps: Step[], revision: number, prefix?: string }} Plan
+ *   leases: object[], steps: Step[], revision: number, prefix?: string, staged?: string[],
+ *   partly_staged?: boolean }} Plan
  * @typedef {{ progress?: (done: number, total: number) => void, signal?: AbortSignal }} Options
  * @typedef {{ keys: number, revisions: number[], error?: Error }} Outcome
  */

@@ -113,6 +113,43 @@ func TestFolderStages_ApplyToEachChangeByHTTP(t *testing.T) {
 	})
 }
 
+func TestFolderStages_OutlastAHotfixOfASubfolder(t *testing.T) {
+	o := cluster.Options{Secure: true, Grants: []string{"readwrite --prefix /c/", "readwrite --releases /c/", "read --reports /c/"}}
+	cluster.Virtual(t, o, func(t *testing.T, c *cluster.Cluster) {
+		s := startShop(t, c)
+		s.WithInput("x: 1").Run("apply /c/own/ -m first")
+		s.Exits(0, "had releases before:\n  /c/own/\n", "release stages /c/ 1:1s,100%:1s")
+		s.WithInput("x: 1").Run("apply /c/db/ -m hotfix --stages none")
+		s.WithInput("x: 2").Exits(1, `bypass the stages of the folder "/c/"`, "apply /c/db/")
+		s.WithInput("x: 2").Exits(0, "Changed 1 key", "apply /c/own/")
+		s.Exits(0, "The stages of /c/ cover it.", "release stages /c/db/")
+		s.Exits(0, `"exempt":["/c/own/"]`, "release stages /c/ -w json")
+		s.WithInput("db: {x: 3}").Exits(0, "stage 2 of 2", "apply /c/")
+
+		// The console asks for the folder, and releases the key there.
+		s.Want("GET releases/owner?key=/c/db/y", "", 200, `"folder":"/c/","permitted":true,"staged":true`)
+		s.Want("POST plan", `{"operation":"delete","prefix":"L2Mv"}`, 200, `"staged":["/c/"],"partly_staged":true`)
+		const edit = `{"key":"L2MvZGIveQ==","message":"why"}` // /c/db/y
+		s.Want("POST releases/edit?prefix=/c/db/", edit, 409, "bypass the stages")
+		s.Want("POST releases/edit?prefix=/c/", edit, 200, `"status":"running"`)
+		s.Await("GET kv?key=/c/db/y", "revision")
+		time.Sleep(time.Second)
+		s.Run("release rollback /c/")
+		s.Want("GET kv?key=/c/db/y", "", 404, "")
+	})
+}
+
+func TestFolderStages_BindUsersWhoMayNotReadThem(t *testing.T) {
+	o := cluster.Options{Secure: true, Grants: []string{"readwrite --prefix /c/", "readwrite --releases /c/z/db/"}}
+	cluster.Virtual(t, o, func(t *testing.T, c *cluster.Cluster) {
+		c.Admin().Run("release stages /c/z/ 1")
+		u := c.User()
+		u.WithInput("a: 1\nb: {x: 1}\nz: {x: 1}").Exits(1, `bypass the stages of the folder "/c/z/"`, "apply /c/")
+		u.Want("POST releases/edit?prefix=/c/z/db/", `{"key":"L2Mvei9kYi94","message":"why"}`, 409, "bypass the stages") // /c/z/db/x
+		u.Exits(0, "The stages of /c/z/ cover it.", "release stages /c/z/db/")
+	})
+}
+
 func TestApply_WarnsOfChangesThatHaveFailed(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
 		s := startShop(t, c)

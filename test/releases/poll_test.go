@@ -43,7 +43,7 @@ func TestFolderPoll_TakesPartInRollouts(t *testing.T) {
 		ann.Want("POST releases/rollback?prefix=/c/&current=3", "", 200, `"author":"ann"`)
 		ann.Want("GET folder?prefix=/c/", "", 200, "blue")
 		ann.Match("GET releases/folders", "", 200, `{"folder":"/c/","abandoned":false,"current":4,"failed":1}`) // web1 has not polled again
-		ann.Match("GET releases/owner?key=/c/sub/key", "", 200, `{"folder":"/c/","permitted":true}`)
+		ann.Match("GET releases/owner?key=/c/sub/key", "", 200, `{"folder":"/c/","permitted":true,"extent":"/c/"}`)
 		ann.Want("POST releases/edit?prefix=/c/", `{"key":"L2MvY29sb3Vy","revision":1,"message":"stale"}`, 409, "changed concurrently")
 		ann.Want("POST releases/edit?prefix=/c/", `{"key":"L2Q=","message":"elsewhere"}`, 400, "below the folder")
 

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -33,6 +34,9 @@ type planner struct {
 
 	forRelease bool // it returns changes instead of steps
 	changes    []plan.Change
+
+	coverage    *release.Coverage // nil before the first change
+	hasUnstaged bool              // no stages cover one of the changed keys
 }
 
 // plan returns the transactions of an operation on keys, without executing them.
@@ -204,6 +208,9 @@ func (p *planner) delete() error {
 			if k.Owned() {
 				p.response.Owned++
 			}
+			if err == nil {
+				err = p.noteStages(k.Name)
+			}
 			return yield(k, err)
 		})
 	}
@@ -296,6 +303,9 @@ func (p *planner) addChanges(changes []plan.Change) error {
 	size := 0
 	for i := range changes {
 		size += changes[i].Size()
+		if err := p.noteStages(changes[i].Key); err != nil {
+			return err
+		}
 	}
 	if size > sourceBytesMax {
 		return errTooManyKeys

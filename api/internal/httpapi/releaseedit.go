@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"math"
 	"net/http"
@@ -12,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/state"
 )
 
 // Edit is the body of a request for a release.
@@ -105,11 +105,9 @@ func (s releases) inheritStages(r *request, f release.Folder, p *release.Proposa
 	if p.Stages, p.Tolerance, err = own.Parse(); err != nil {
 		return err
 	}
-	f.MayRead = func(_ context.Context, prefix string) bool { // the user may lack grants on the outer folders
-		access, err := s.api.gate.Auth.Access(r.ctx, s.api.backend.View())
-		return err != nil || access.Read([]byte(prefix), []byte(coord.PrefixEnd(prefix))) == nil
-	}
-	err = f.CheckBypass(r.Context(), *p)
+	_, err = state.Newest(s.api.backend.View(), func(v *state.View) (*struct{}, error) {
+		return nil, folderIn(v, f.Prefix).CheckBypass(r.Context(), *p)
+	})
 	if errors.As(err, new(*release.BypassError)) {
 		err = coord.Errorf(http.StatusConflict, "%v: release it there, or add stages=none", err)
 	}

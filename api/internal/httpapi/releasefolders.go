@@ -102,11 +102,13 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 		if err != nil {
 			return nil, err
 		}
-		folder, staged := release.OwnerOf(key, func(prefix string) bool {
-			found, failure := HasKeys(v, prefix)
-			err = cmp.Or(err, failure)
-			return found
-		})
+		coverage := folderIn(v, "").Coverage()
+		cover, errCover := coverage.Of(r.ctx, key)
+		extent, errExtent := coverage.Extent(r.ctx, key)
+		if err := cmp.Or(errCover, errExtent); err != nil {
+			return nil, err
+		}
+		folder, staged := cover.Folder, cover.Staged
 		followed := false
 		if withMachines {
 			reports, err := unrestricted(v).reports()
@@ -123,6 +125,6 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 			return access.ReadWrite([]byte(prefix), []byte(coord.PrefixEnd(prefix))) == nil
 		}
 		permitted := folder != "" && mayChange(folder) && mayChange(release.Root+folder)
-		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed, Staged: staged}, err
+		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed, Staged: staged, Extent: extent}, nil
 	})
 }

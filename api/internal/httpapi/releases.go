@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/state"
 )
 
 // releases serves the releases of folders. It reads and writes them through the caller's store, as the commands do.
@@ -109,7 +110,7 @@ func (a *API) releaseRoutes() []route {
 				Pattern: "GET /api/v1/releases", Name: "listReleases", Summary: "List a folder's releases and its running rollout",
 				Parameters: []coord.Parameter{folder}, Needs: needs(grant.Read), Consistency: coord.Linearizable,
 			},
-			handler: withFolder(s, listReleases), right: anyUser, subject: aboutPrefix,
+			handler: withFolder(s, s.list), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -185,11 +186,17 @@ func (c *meteredConn) Invoke(ctx context.Context, method string, in, out any, o 
 	return err
 }
 
-func listReleases(r *request, f release.Folder) (o release.Overview, err error) {
+func (s releases) list(r *request, f release.Folder) (o release.Overview, err error) {
 	if o.List, err = f.List(r.Context()); err != nil {
 		return o, err
 	}
 	if o.Stages, err = f.Stages(r.Context()); err != nil {
+		return o, err
+	}
+	o.Reach, err = state.Newest(s.api.backend.View(), func(v *state.View) (release.Reach, error) {
+		return folderIn(v, f.Prefix).Reach(r.Context())
+	})
+	if err != nil {
 		return o, err
 	}
 	if o.Rollout, err = f.Rollout(r.Context()); coord.Denied(err) {

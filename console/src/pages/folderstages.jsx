@@ -10,8 +10,11 @@ import { CAUTIOUS, StagePicker, useForecast } from './stagepicker.jsx';
 
 /** @typedef {{ stages: string, tolerate?: string }} Own */
 
-/** @param {{ folder: string, own?: Own, editable: boolean, reload: () => void }} props */
-export function FolderStages({ folder, own, editable, reload }) {
+/**
+ * @param {{ folder: string, own?: Own, outer?: string, exempt?: string[], editable: boolean,
+ *   reload: () => void }} props
+ */
+export function FolderStages({ folder, own, outer, exempt, editable, reload }) {
   const [asking, setAsking] = useState(false);
   const words = own && parseStages(own.stages).map(stageInWords).join(', then ');
   return (
@@ -22,9 +25,12 @@ export function FolderStages({ folder, own, editable, reload }) {
           <p>
             {own ? (
               <Text text={`Each change goes to ${words}.${own.tolerate ? ` ${own.tolerate} may leave.` : ''}`} />
+            ) : outer ? (
+              <Text text={`None. The stages of ${outer} cover it.`} />
             ) : (
               'None. A change reaches all machines at once, unless its author chooses stages.'
             )}
+            {exempt && <Text text={` These subfolders are exempt: ${exempt.join(', ')}`} />}
           </p>
         </div>
         <button type="button" disabled={!editable} onClick={() => setAsking(true)}>

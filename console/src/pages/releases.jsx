@@ -72,7 +72,9 @@ function OfFolder({ folder }) {
   /** @type {{ releases: Release[], current: number }} */
   const { releases, current } = value;
   const editable = mayWrite(folder) && mayWrite(`/kvorum/releases/${folder}`);
-  const stages = <FolderStages {...{ folder, editable, reload }} own={value.stages} />;
+  const stages = (
+    <FolderStages {...{ folder, editable, reload }} own={value.stages} outer={value.covered_by} exempt={value.exempt} />
+  );
   if (!releases.length)
     return (
       <>

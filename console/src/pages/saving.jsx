@@ -25,38 +25,17 @@ export function useSaving(key, value, revision, isFinal = true) {
 }
 
 /**
- * The state of a Save of a plan. It is a release only if all its keys lie in one folder with stages. A restore undoes
- * something, so it stays immediate.
+ * The state of a Save of a plan. It is a release only if the stages of one folder cover all its keys. A restore
+ * undoes something, so it stays immediate.
  * @param {Record<string, any>} request
  * @param {import('../plan.js').Plan} [plan]
  */
 export function usePlanSaving(request, plan) {
   const change = useMemo(() => ({ plan: request, revision: plan?.revision }), [plan]);
   const changed = (request.operation !== 'restore' && plan?.changes.map(c => c.key)) || [];
-  const listing = useLookup(changed.length ? 'all' : '', () => api('releases/folders'));
-  /** @type {import('./released.jsx').Listed[]} */
-  const folders = listing.value?.folders ?? [];
-
-  // The plan lists neither the originals of a move, nor more than its first keys.
-  const unlisted = [
-    request.operation === 'move' && request.prefix,
-    (plan?.keys ?? 0) > changed.length && (request.to ?? request.prefix),
-  ].filter(prefix => typeof prefix === 'string' && changed.length);
-  const keys = [...changed, ...unlisted];
-  const innermost = (/** @type {string} */ key) =>
-    folders.filter(f => key.startsWith(f.folder)).sort((a, b) => b.folder.length - a.folder.length)[0];
-  const reached = [
-    ...keys.map(innermost),
-    ...folders.filter(f => unlisted.some(prefix => f.folder.startsWith(prefix))),
-  ];
-  const staged = [...new Set(reached.filter(f => f?.staged).map(f => f.folder))];
-  const suits = (/** @type {Owner} */ { folder, staged }) => !!staged && reached.every(f => f?.folder === folder);
-  const saving = useRelease(changed[0] ?? '', change, { suits, staged });
-  return {
-    ...saving,
-    ready: saving.ready && listing.value !== undefined,
-    lookupError: saving.lookupError ?? listing.error,
-  };
+  const staged = (changed.length && plan.staged) || [];
+  const suits = (/** @type {Owner} */ { folder }) => staged.length === 1 && staged[0] === folder && !plan.partly_staged;
+  return useRelease(changed[0] ?? '', change, { suits, staged });
 }
 
 /**

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
@@ -28,6 +30,9 @@ func stagesCommand(a *cli.App) *cobra.Command {
 		Long: `Give a folder stages of its own, in the syntax of "apply --stages". apply, the console and the HTTP
 route of releases then roll out each change of the folder in them, unless the caller gives others, or
 "none". Rollbacks stay immediate. Other commands, such as put, and versions before 0.10.0 write at once.
+
+The stages also cover the subfolders, except those with stages of their own, and those that had releases
+when the stages were first set. The command lists them.
 
 Without stages, the command shows those of the folder. "none" removes them.`,
 		Example: `
@@ -60,12 +65,45 @@ Without stages, the command shows those of the folder. "none" removes them.`,
 					return err
 				}
 				warnOfEmptyStages(ctx, cmd, s, f, p)
-				return a.Print(cmd, printer.Output{JSON: own, Simple: func(p *printer.Printer) { p.Linef("%s", describeStages(r.prefix, own)) }})
+				shown := shownStages{FolderStages: own}
+				if shown.Reach, err = reachOf(ctx, s, f, own); err != nil {
+					warnf(cmd, "it is not known which stages cover this folder and its subfolders: %v.", err)
+				}
+				return a.Print(cmd, printer.Output{JSON: shown, Simple: func(p *printer.Printer) { shown.print(p, r.prefix) }})
 			}, cli.NoDeadline, cli.Needs(need(rights.Releases(r.prefix))))
 		},
 	}
 	registerStageOptions(cmd.Flags(), &observe, &tolerate)
 	return cmd
+}
+
+// shownStages is the result of "release stages".
+type shownStages struct {
+	release.FolderStages
+	release.Reach
+}
+
+func (s shownStages) print(p *printer.Printer, prefix string) {
+	p.Linef("%s", describeStages(prefix, s.FolderStages))
+	if s.CoveredBy != "" {
+		p.Linef("The stages of %s cover it.", printer.Escape(s.CoveredBy))
+	}
+	if len(s.Exempt) > 0 {
+		p.Linef("These subfolders are exempt, because they have stages of their own, or had releases before:")
+	}
+	for _, folder := range s.Exempt {
+		p.Linef("  %s", printer.Escape(folder))
+	}
+}
+
+// reachOf asks a member if the user may not read the releases of the outer folders. Other servers do not tell.
+func reachOf(ctx context.Context, s *cli.Session, f release.Folder, own release.FolderStages) (release.Reach, error) {
+	f.MayRead = s.MayRead(f.Prefix)
+	reach, err := f.Reach(ctx)
+	if err == nil && own.IsZero() && reach.CoveredBy == "" && !f.MayRead(ctx, release.Root) {
+		_, _ = s.Request(ctx, apiclient.Request{Path: "releases", Query: url.Values{"prefix": {f.Prefix}}}, &reach)
+	}
+	return reach, err
 }
 
 // parseFolderStages returns the stages and the tolerance of at most one argument.
@@ -176,7 +214,7 @@ func (f applyFlags) checkBypass(ctx context.Context, s *cli.Session, proposal re
 	r := f.release
 	err := r.folder.CheckBypass(ctx, proposal)
 	if err == nil && r.inherited.IsZero() && !f.dryRun && !r.folder.MayRead(ctx, release.Root) {
-		err = askForStages(ctx, s, proposal.Changes[0].Key)
+		err = askForStages(ctx, s, proposal.Changes)
 	}
 	bypass, ok := errors.AsType[*release.BypassError](err)
 	switch {
@@ -189,17 +227,30 @@ func (f applyFlags) checkBypass(ctx context.Context, s *cli.Session, proposal re
 			Hint: "Nothing was changed. The folder has stages of its own, and a rollout needs grants on its releases and reports.",
 		}
 	}
-	return &exit.Failure{Code: exit.Error, Err: err, Hint: fmt.Sprintf(
-		"Nothing was changed. Apply those keys to %s, or add --stages none to write them at once.", shell.Quote(bypass.Folder))}
+	hint := fmt.Sprintf("Nothing was changed. Apply those keys to %s, or add --stages none to write them at once.", shell.Quote(bypass.Folder))
+	if strings.HasPrefix(r.folder.Prefix, bypass.Folder) {
+		hint += fmt.Sprintf("\nIf this subfolder has its own machines, give it stages: {{program}} release stages %s 1,100%%", shell.Quote(r.folder.Prefix))
+	}
+	return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 }
 
-// askForStages returns a *release.BypassError if a key lies in a folder with stages. A member tells that even to a user without
-// a grant on the releases. Other servers do not, so errors are ignored.
-func askForStages(ctx context.Context, s *cli.Session, key string) error {
+// askForStages returns a *release.BypassError if stages cover a changed key. A member tells that even to a user without a grant
+// on the releases. Other servers do not, so errors are ignored.
+func askForStages(ctx context.Context, s *cli.Session, changes []plan.Change) error {
 	var owner release.Owner
-	_, _ = s.Request(ctx, apiclient.Request{Path: "releases/owner", Query: url.Values{"key": {key}}}, &owner)
-	if owner.Staged {
-		return &release.BypassError{Folder: owner.Folder}
+	asked := map[string]bool{} // by folder
+	for _, c := range changes {
+		parent := c.Key[:strings.LastIndexByte(c.Key, '/')+1]
+		if asked[parent] || (owner.Extent != "" && strings.HasPrefix(c.Key, owner.Extent)) {
+			continue
+		}
+		asked[parent], owner = true, release.Owner{}
+		if _, err := s.Request(ctx, apiclient.Request{Path: "releases/owner", Query: url.Values{"key": {c.Key}}}, &owner); err != nil {
+			return nil
+		}
+		if owner.Staged {
+			return &release.BypassError{Folder: owner.Folder}
+		}
 	}
 	return nil
 }

@@ -127,6 +127,9 @@ type Plan struct {
 	Changes   []PlannedChange `json:"changes" doc:"The first 500 changes."`
 	Leases    []PlannedLease  `json:"leases" doc:"Requests for /v3/lease/grant, to be sent before the steps."`
 	Steps     []PlannedStep   `json:"steps"`
+
+	Staged       []string `json:"staged,omitempty" doc:"The folders whose stages cover a changed key. The steps bypass those stages."`
+	PartlyStaged bool     `json:"partly_staged,omitempty" doc:"Stages cover only some of the changed keys."`
 }
 
 // PlannedChange is the change of one key in a Plan.

@@ -2,9 +2,6 @@ package release
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -66,75 +63,4 @@ func (f Folder) SetStages(ctx context.Context, stages []Stage, t Tolerance) (s F
 	}
 	_, err = f.Store.WithCallTimeout(f.Timeout).KV.Txn(ctx, &pb.TxnRequest{Success: []kv.Op{op}})
 	return s, err
-}
-
-// BypassError rejects changes that would reach the machines of another folder without its stages.
-type BypassError struct{ Folder string }
-
-func (e *BypassError) Error() string {
-	return fmt.Sprintf("this change would bypass the stages of the folder %.200q", e.Folder)
-}
-
-// CheckBypass returns a *BypassError if a proposal changes keys of another folder that has stages of its own. A rollout
-// reaches only the machines of its folder, so those stages cannot apply. f.Prefix may be any prefix.
-//
-// The stages of an outer folder do not cover a subfolder that has releases or stages of its own.
-func (f Folder) CheckBypass(ctx context.Context, p Proposal) error {
-	if len(p.Changes) == 0 {
-		return nil
-	}
-	staged, err := f.stagedInner(ctx, p.sortedKeys())
-	if err == nil && staged == "" {
-		staged, err = f.stagedOuter(ctx)
-	}
-	if err == nil && staged != "" {
-		err = &BypassError{staged}
-	}
-	return err
-}
-
-// stagedInner returns a subfolder with stages that contains one of some sorted keys, or "".
-func (f Folder) stagedInner(ctx context.Context, keys []string) (staged string, err error) {
-	err = f.walkSubfolders(ctx, func(inner Folder) (skip bool, _ error) {
-		first, _ := slices.BinarySearch(keys, inner.Prefix)
-		if staged != "" || first == len(keys) || !strings.HasPrefix(keys[first], inner.Prefix) {
-			return true, nil
-		}
-		s, err := inner.Stages(ctx)
-		if !s.IsZero() {
-			staged = inner.Prefix
-		}
-		return false, err
-	})
-	return staged, err
-}
-
-// stagedOuter returns the outer folder whose stages cover this one, or "".
-func (f Folder) stagedOuter(ctx context.Context) (string, error) {
-	var passed []Folder
-	for next := f; next.Prefix != ""; next.Prefix = parentOf(next.Prefix) {
-		s, err := next.Stages(ctx)
-		if err != nil {
-			return "", err
-		}
-		if s.IsZero() {
-			passed = append(passed, next)
-			continue
-		}
-		for _, inner := range passed {
-			if own, err := inner.hasOwnReleases(ctx); own || err != nil {
-				return "", err
-			}
-		}
-		if len(passed) == 0 {
-			break
-		}
-		return next.Prefix, nil
-	}
-	return "", nil
-}
-
-// parentOf returns the folder that contains a prefix, or "".
-func parentOf(prefix string) string {
-	return prefix[:strings.LastIndexByte(prefix[:len(prefix)-1], '/')+1]
 }

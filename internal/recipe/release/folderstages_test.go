@@ -55,8 +55,9 @@ func TestStoredStagesAndCourse_RemainReadable(t *testing.T) {
 
 func TestCheckBypass_FindsTheStagesOfOtherFolders(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
-		f.setStages("1")
 		f.at("/c/own/").publish("a=1")
+		f.setStages("1")
+		f.at("/c/hotfix/").publish("a=1")
 		f.at("/c/staged/").setStages("1")
 		f.at("/d/e/f/").setStages("1")
 		for _, tt := range []struct{ prefix, key, bypassed string }{
@@ -65,6 +66,7 @@ func TestCheckBypass_FindsTheStagesOfOtherFolders(t *testing.T) {
 			{"/c/", "/c/staged/a", "/c/staged/"},
 			{"/c/plain/deep/", "/c/plain/deep/a", "/c/"},
 			{"/c/own/", "/c/own/a", ""},
+			{"/c/hotfix/", "/c/hotfix/a", "/c/"},
 			{"/c/own/deep/", "/c/own/deep/a", ""},
 			{"/c/staged/", "/c/staged/a", ""},
 			{"/", "/c/a", "/c/"},

@@ -31,7 +31,8 @@ type Proposal struct {
 
 	Restores int64 // set by PlanRollback
 
-	// Set by PlanRollback and PlanDocument. Without them, a change in a subfolder with releases of its own is rejected.
+	// Set by PlanRollback and PlanDocument. Without them, a change in a subfolder with releases of its own is rejected,
+	// unless the folder's stages cover it.
 	LeftOut plan.Subfolders
 	Merge   *MergeBase
 
@@ -144,10 +145,8 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	if err := p.checkUnchanged(ctx); err != nil {
 		return err
 	}
-	for _, c := range p.Changes {
-		if name := c.Key[len(p.folder.Prefix):]; b.subfolders.Contain(name) && !p.LeftOut.Contain(name) {
-			return conflictf("the key %.200q is in a subfolder that has releases of its own", c.Key)
-		}
+	if err := p.admitSubfolders(ctx); err != nil {
+		return err
 	}
 	content, foreign := p.addContent()
 	current, hasCurrent := b.records[b.Current]
@@ -200,6 +199,26 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	}
 	p.withdraw(ctx, err)
 	return &RolloutError{Release: p.record.Release, Progress: stages.progress, rollout: p.lease}
+}
+
+// admitSubfolders checks the changes in subfolders with releases that the plan has not merged. It accepts those that this folder's
+// stages cover, because no other release can take them through these stages.
+func (p *publisher) admitSubfolders(ctx context.Context) error {
+	coverage := p.folder.Coverage()
+	for _, c := range p.Changes {
+		if name := c.Key[len(p.folder.Prefix):]; !p.base.subfolders.Contain(name) || p.LeftOut.Contain(name) {
+			continue
+		}
+		cover, err := coverage.Of(ctx, c.Key)
+		if err != nil {
+			return err
+		}
+		if !cover.Staged || cover.Folder != p.folder.Prefix {
+			return conflictf("the key %.200q is in a subfolder that has releases of its own", c.Key)
+		}
+		p.Merge = cmp.Or(p.Merge, p.base.merge) // the record then has the former values, for a rollback
+	}
+	return nil
 }
 
 // repeated returns the failed release whose changes the proposal repeats, or 0.

@@ -45,8 +45,8 @@
 //	RO9: in a subfolder that has releases of its own, a release writes only the edits of its document, and a rollback
 //	     undoes only those, and what was released before the subfolder had releases (merge.go).
 //	RO10: a manual stage passes only by an approval of that stage of that rollout, and a round that follows it.
-//	RO11: unless its caller chooses stages or none, a change is rolled out in the folder's own stages, and one of another
-//	     folder with stages is rejected. A rollback is exempt.
+//	RO11: unless its caller chooses stages or none, a change is rolled out in the folder's own stages, and one that the
+//	     stages of another folder cover is rejected. Skipping stages creates no exemption (coverage.go). A rollback is immediate.
 //
 // docs/decisions/0031-releases.md derives the times.
 package release

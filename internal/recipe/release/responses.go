@@ -19,10 +19,11 @@ type Listed struct {
 
 // Owner is the response that says whose releases contain a key.
 type Owner struct {
-	Folder    string `json:"folder" doc:"The innermost folder with releases or stages, or the one that the parameter machines selects; empty if there is none."`
+	Folder    string `json:"folder" doc:"The folder whose stages cover the key, or else the innermost one with releases, or the one that the parameter machines selects; empty if there is none."`
 	Permitted bool   `json:"permitted" doc:"The caller may publish its releases."`
 	Followed  bool   `json:"followed,omitempty" doc:"With the parameter machines: a machine reports on the key, or on keys below it."`
 	Staged    bool   `json:"staged,omitempty" doc:"The folder has stages of its own."`
+	Extent    string `json:"extent,omitempty" doc:"A folder around the key in which all keys are covered by the same stages, or by none."`
 }
 
 // Edit is the request to change one key with a release.
@@ -39,6 +40,7 @@ type Overview struct {
 	Rollout *Progress `json:"rollout,omitempty" doc:"The running rollout, if the caller may read the reports."`
 
 	Stages FolderStages `json:"stages,omitzero" doc:"The folder's own stages, if it has any."`
+	Reach
 }
 
 // Comparison is the response that compares two versions of a folder.

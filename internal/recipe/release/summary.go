@@ -29,22 +29,7 @@ func Summarize(folder string, last func(prefix string) *mvccpb.KeyValue) Listed 
 	return l
 }
 
-// OwnerOf returns the innermost folder with releases or stages that contains a key, or "", and whether it has stages. exists
-// reports whether any key has a prefix.
-func OwnerOf(key string, exists func(prefix string) bool) (owner string, staged bool) {
-	folder := ""
-	for name := range strings.SplitAfterSeq(key, "/") {
-		if folder += name; !strings.HasSuffix(name, "/") || !exists(Root+folder) {
-			break
-		}
-		if hasStages := exists(Folder{Prefix: folder}.key(stagesKey)); hasStages || exists(Folder{Prefix: folder}.key(logKeys)) {
-			owner, staged = folder, hasStages
-		}
-	}
-	return owner, staged
-}
-
-// StagingFolder returns the folder whose rollout can try a change of a key on its machines. That is owner, the result of OwnerOf,
+// StagingFolder returns the folder whose rollout can try a change of a key on its machines. That is owner, the folder of its Cover,
 // unless only machines of a folder within it take part in rollouts. followed reports whether any machine would receive the change.
 func StagingFolder(key, owner string, reports []machines.Report) (folder string, followed bool) {
 	isReached := func(prefix string) bool {
