@@ -34,6 +34,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/kvorum/kvorum/internal/base/backupurl"
+	"github.com/kvorum/kvorum/internal/base/mistake"
 )
 
 // Archive is a directory or a bucket with backups.
@@ -118,7 +119,7 @@ func Open(o Options) (*Archive, error) {
 	if len(o.Recipients) > 0 {
 		//lint:ignore SA1019 Users have X25519 recipients, which must keep working.
 		if a.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(o.Recipients, "\n"))); err != nil {
-			return nil, fmt.Errorf("public keys for backups: %w", err)
+			return nil, mistake.Anywhere(fmt.Errorf("public keys for backups: %w", err))
 		}
 	}
 	if o.IdentityFile != "" {

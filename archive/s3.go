@@ -13,6 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"github.com/kvorum/kvorum/internal/base/mistake"
 )
 
 // bucket is a store in an S3-compatible bucket.
@@ -52,18 +54,18 @@ func withoutPassword(text string) string {
 func openBucket(location string) (files, pieces store, err error) {
 	u, err := url.Parse(location)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the backup destination is not a valid URL: %w", errors.Unwrap(err)) // err may quote a password
+		return nil, nil, mistake.Anywhere(fmt.Errorf("the backup destination is not a valid URL: %w", errors.Unwrap(err))) // err may quote a password
 	}
 	for key := range u.Query() {
 		if key != "endpoint" && key != "region" && key != "addressing" {
-			return nil, nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint, region or addressing", Redacted(location), key)
+			return nil, nil, mistake.Anywhere(fmt.Errorf("%s: unknown parameter %q: expected endpoint, region or addressing", Redacted(location), key))
 		}
 	}
 	if query := u.Query(); query.Has("addressing") && query.Get("addressing") != "virtual" {
-		return nil, nil, fmt.Errorf("%s: addressing must be \"virtual\", which puts the bucket in the host name, or be omitted", Redacted(location))
+		return nil, nil, mistake.Anywhere(fmt.Errorf("%s: addressing must be \"virtual\", which puts the bucket in the host name, or be omitted", Redacted(location)))
 	}
 	if u.Host == "" || u.User != nil {
-		return nil, nil, fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", Redacted(location))
+		return nil, nil, mistake.Anywhere(fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", Redacted(location)))
 	}
 	session, err := newS3Session(u)
 	if err != nil {

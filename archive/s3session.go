@@ -26,6 +26,7 @@ import (
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/kvorum/kvorum/internal/base/mistake"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
@@ -70,8 +71,12 @@ func (s *s3Session) endpoint(settings awsSettings) (*url.URL, error) {
 	u, err := url.Parse(text)
 	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 	if !isHTTP || u.Host == "" || strings.Trim(u.Path, "/") != "" {
-		return nil, fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q",
+		err = fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q",
 			Redacted(s.location.String()), withoutPassword(text))
+		if s.location.Query().Get("endpoint") != "" {
+			err = mistake.Anywhere(err)
+		}
+		return nil, err
 	}
 	return u, nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/mistake"
 )
 
 // Report is what can be said about settings before a server starts.
@@ -29,6 +31,26 @@ func (r *Report) CheckBootstrap(ctx context.Context) {
 	if err := r.server.CheckBootstrap(ctx); err != nil {
 		r.Errors = append(r.Errors, r.locate(strings.TrimPrefix(err.Error(), "config: ")))
 	}
+}
+
+// Rehearse runs a check on the settings, unless they have errors. Its results name their places, as Errors do. The errors that
+// would occur on any machine are added to Errors, and the others are returned, together with a failure of all backups.
+func (r *Report) Rehearse(check func(*Server) mistake.Found) (local []string, backups string) {
+	if len(r.Errors) > 0 {
+		return nil, ""
+	}
+	found := check(r.server)
+	for _, err := range found.Start {
+		if text := r.locate(strings.Replace(err.Error(), "listen: ", "", 1)); mistake.IsAnywhere(err) {
+			r.Errors = append(r.Errors, text)
+		} else {
+			local = append(local, text)
+		}
+	}
+	if found.Backups != nil {
+		backups = r.locate(found.Backups.Error())
+	}
+	return local, backups
 }
 
 // Effective is the value of a setting that a server uses. Secrets are hidden.

@@ -197,7 +197,7 @@ func open(ctx context.Context, network, name string, o Options) (net.Listener, e
 	}}
 	l, err := socket.Listen(ctx, lc, network, name)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("listen: %s is in use%s: %w", name, holder(name), err)
+		return nil, fmt.Errorf("listen: %w", &socket.InUseError{Address: name, Holder: holder(name), Err: err})
 	}
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return nil, fmt.Errorf("listen: %s is not an address of this machine%s: %w", name, ownAddresses(), err)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/mistake"
 	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 )
@@ -117,11 +118,11 @@ func (t TLS) Load() (*Credentials, error) {
 		t.renewSelfSigned()
 	}
 	if t.CRLFile != "" && t.TrustedCAFile == "" {
-		return nil, fmt.Errorf("listen: %s cannot be verified: add the CA that signed it to the trusted CAs", t.CRLFile)
+		return nil, mistake.Anywhere(fmt.Errorf("listen: %s cannot be verified: add the CA that signed it to the trusted CAs", t.CRLFile))
 	}
 	suites, err := cipherSuites(t.CipherSuites)
 	if err != nil {
-		return nil, err
+		return nil, mistake.Anywhere(err)
 	}
 	c := &Credentials{rules: t, suites: suites, selfSigned: selfSigned}
 	c.base = &tls.Config{

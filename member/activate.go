@@ -26,8 +26,8 @@ func (o *Options) checkLogExists() error {
 	files, err := o.FS.List(dir)
 	noLog := errors.Is(err, os.ErrNotExist) || (err == nil && len(files) == 0)
 	if !o.Fresh && noLog {
-		return fmt.Errorf("%s is missing or empty: if it is on a disk that is not mounted, mount it; otherwise %w",
-			dir, errLogLost)
+		return fmt.Errorf("%s is missing or empty: if --wal-dir was changed, undo that; if it is on a disk that is not mounted, "+
+			"mount it; otherwise %w", dir, errLogLost)
 	}
 	return nil
 }

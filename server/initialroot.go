@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -24,12 +25,9 @@ func (s *Server) requireAuth(ctx, failed context.Context) error {
 	if s.Settings.InitialRootPasswordFile == "" || s.Settings.Witness || enabled() {
 		return nil
 	}
-	if len(s.Settings.Follow.Endpoints) > 0 {
-		return errors.New("--initial-root-password-file cannot be used with --follow, which copies the users")
-	}
-	password, err := readRootPassword(s.Settings.InitialRootPasswordFile)
+	password, err := initialRootPassword(s.Settings)
 	if err != nil {
-		return fmt.Errorf("--initial-root-password-file: %w", err)
+		return err
 	}
 
 	// The requests take the same path as a client's, through a server that only this process can reach.
@@ -66,6 +64,14 @@ func (s *Server) requireAuth(ctx, failed context.Context) error {
 		case <-time.After(s.Settings.ElectionTimeout):
 		}
 	}
+}
+
+func initialRootPassword(s *config.Server) (string, error) {
+	if len(s.Follow.Endpoints) > 0 {
+		return "", errors.New("--initial-root-password-file cannot be used with --follow, which copies the users")
+	}
+	password, err := readRootPassword(s.InitialRootPasswordFile)
+	return password, prefixed("--initial-root-password-file", err)
 }
 
 // readRootPassword returns the only line of a file.

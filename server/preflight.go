@@ -5,70 +5,148 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
 	"os"
+	"path/filepath"
+	"reflect"
 	"slices"
+	"strings"
 	"syscall"
 
+	"filippo.io/age"
+
+	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/metric"
+	"github.com/kvorum/kvorum/server/archiver"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/etcdimport"
 )
 
-// The checks in this file find mistakes in the settings without changing a file.
-
 var discardLog = slog.New(slog.DiscardHandler)
 
-// checkFiles loads the certificates that the settings name, and checks that the audit log can be written.
-func checkFiles(s *config.Server) error {
-	if s.ClientTLS.CertFile != "" && !s.ClientTLS.Cluster {
-		if _, err := clientCredentials(s, new(listeners), discardLog); err != nil {
-			return err
+// A preparation is the first part of a start, which finds mistakes in the settings without changing a file. The checks before a
+// restart and before a conversion run it too.
+type preparation struct {
+	settings *config.Server
+	running  *config.Server // of the member that checks its next start, or nil. Other checks watch its certificates and backups.
+
+	// Set by prepare.
+	api        api.Options
+	archiver   *archiver.Archiver // nil: no automatic backups
+	backupsErr error              // why all backups would fail, which does not stop a server
+	start      *bootstrap.Start   // nil after an error of the data directory
+}
+
+// prepare returns the result of each step.
+func (p *preparation) prepare(metrics *metric.Registry, log *slog.Logger) []error {
+	s := p.settings
+	var apiErr, backupErr, dirErr, clientErr, peerErr, logErr error
+	if t := s.AuthToken; p.running == nil || (!isPipe(t.PrivateKeyFile) && !isPipe(t.PublicKeyFile)) {
+		p.api, apiErr = apiOptions(s, metrics, log)
+	}
+	if !s.Witness && !p.keeps(func(s *config.Server) any { return s.Backup }) {
+		if p.archiver, backupErr = newArchiver(s, metrics, log); p.archiver != nil {
+			p.backupsErr = tryEncryption(s.Backup.Recipients)
 		}
 	}
-	if s.PeerTLS.CertFile != "" && !s.PeerTLS.Cluster {
-		if _, err := peerCredentials(s, nil, discardLog); err != nil {
-			return err
-		}
+	if p.start, dirErr = bootstrap.Inspect(s, log); p.hasMisplacedLog() {
+		own := filepath.Join(p.start.Dir, datadir.Log)
+		logErr = fmt.Errorf("the log of this member is in %s: remove --wal-dir, or move that directory's files to %s while "+
+			"the member is stopped", own, s.WALDir)
 	}
-	if _, err := followSource(s, discardLog); err != nil {
-		return err
+	if isProvided(s.ClientTLS) && !p.keepsTLS(clientTLS) {
+		_, clientErr = clientCredentials(s, new(listeners), discardLog)
 	}
-	if s.Audit.Level != "off" && s.Audit.File != "" {
-		if err := checkAppendable(s.Audit.File, s.DataDir); err != nil {
-			return fmt.Errorf("--audit-log-file: %w", err)
-		}
+	if isProvided(s.PeerTLS) && !p.keepsTLS(peerTLS) {
+		_, peerErr = peerCredentials(s, nil, discardLog)
+	}
+	_, followErr := followSource(s, discardLog)
+	return []error{apiErr, backupErr, dirErr, logErr, clientErr, peerErr, followErr, prefixed("--audit-log-file", checkAuditFile(s))}
+}
+
+// keeps reports whether a running member already has a part of the settings.
+func (p *preparation) keeps(part func(*config.Server) any) bool {
+	return p.running != nil && reflect.DeepEqual(part(p.running), part(p.settings))
+}
+
+func (p *preparation) keepsTLS(port func(*config.Server) config.TLS) bool {
+	return p.keeps(func(s *config.Server) any { return []any{port(s), s.CipherSuites} })
+}
+
+func clientTLS(s *config.Server) config.TLS { return s.ClientTLS }
+func peerTLS(s *config.Server) config.TLS   { return s.PeerTLS }
+
+// hasMisplacedLog reports whether --wal-dir was added for a member whose log is in its data directory.
+func (p *preparation) hasMisplacedLog() bool {
+	return p.start != nil && p.start.HasData() && p.start.Identity.Started && p.settings.WALDir != "" &&
+		!datadir.HasLog(p.settings.WALDir) && datadir.HasLog(filepath.Join(p.start.Dir, datadir.Log))
+}
+
+// tryEncryption returns an error if age accepts each public key, but not their combination.
+func tryEncryption(keys []string) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	//lint:ignore SA1019 Users have X25519 recipients, which must keep working.
+	recipients, err := age.ParseRecipients(strings.NewReader(strings.Join(keys, "\n")))
+	if err == nil {
+		_, err = age.Encrypt(io.Discard, recipients...)
+	}
+	if err != nil {
+		return fmt.Errorf("every backup would fail: %w; the keys of --backup-recipients must all be post-quantum keys, or none", err)
 	}
 	return nil
 }
 
-// checkAppendable returns an error if a file can be neither appended to nor created.
-func checkAppendable(name, dataDir string) error {
+// isPipe reports whether a file can be read only once.
+func isPipe(name string) bool {
 	info, err := os.Stat(name)
-	flags := os.O_RDWR
-	switch _, noDataDir := os.Stat(dataDir); {
+	return strings.HasPrefix(name, "/dev/") || (err == nil && !info.Mode().IsRegular() && !info.IsDir())
+}
+
+func checkAuditFile(s *config.Server) error {
+	if s.Audit.Level == "off" || s.Audit.File == "" {
+		return nil
+	}
+	info, err := os.Lstat(s.Audit.File)
+	if err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("the audit log must be a regular file, but %s is not", s.Audit.File)
+	}
+	if _, noDataDir := os.Stat(s.DataDir); err != nil && noDataDir != nil { // Its directory may be created along with the data directory.
+		return nil
+	}
+	return checkAppendable(s.Audit.File, os.O_RDWR)
+}
+
+// checkAppendable returns an error if a file can be neither opened with an access mode nor created.
+func checkAppendable(name string, mode int) error {
+	switch info, err := os.Stat(name); {
+	case errors.Is(err, fs.ErrNotExist):
+		return checkWritable(filepath.Dir(durable.Resolve(name)), "open", name)
 	case err == nil && !info.Mode().IsRegular() && !info.IsDir(): // Do not open a pipe: closing it would send EOF to its reader.
 		return nil
-	case err != nil && noDataDir != nil: // The file's directory may be created along with the data directory.
-		return nil
-	case err != nil:
-		flags |= os.O_CREATE | os.O_EXCL
 	}
-	f, err := os.OpenFile(name, flags, 0o600)
-	if errors.Is(err, fs.ErrExist) { // It is a link to a file that will be created.
-		return nil
-	}
+	f, err := os.OpenFile(name, mode|os.O_APPEND, 0)
 	if err != nil {
 		return err
 	}
-	if flags&os.O_CREATE != 0 {
-		defer os.Remove(name)
-	}
 	return f.Close()
+}
+
+// checkWritable returns the error of an operation that creates a file in a directory.
+func checkWritable(dir, operation, name string) error {
+	if err := host.MayWrite(dir); err != nil {
+		return &fs.PathError{Op: operation, Path: name, Err: err}
+	}
+	return nil
 }
 
 // CheckConversion makes the checks of a server that is about to replace etcd with these settings, and changes nothing.
@@ -76,12 +154,9 @@ func checkAppendable(name, dataDir string) error {
 func CheckConversion(
 	ctx context.Context, settings *config.Server, progress func(step string, done, total int64),
 ) (c etcdimport.Checked, err error) {
-	s, metrics := *settings, new(metric.Registry)
+	s := *settings
 	s.ConvertEtcdData = true
-	_, apiErr := apiOptions(&s, metrics, discardLog)
-	_, backupErr := newArchiver(&s, metrics, discardLog)
-	_, dirErr := bootstrap.Inspect(&s, discardLog)
-	if err := cmp.Or(apiErr, backupErr, dirErr, checkFiles(&s)); err != nil {
+	if err := cmp.Or((&preparation{settings: &s}).prepare(new(metric.Registry), discardLog)...); err != nil {
 		return c, err
 	}
 	dial, cleanUp, err := checkDialer(s)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -10,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/kvorum/kvorum/config"
@@ -17,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/mistake"
 	"github.com/kvorum/kvorum/internal/base/netaddr"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/listen"
@@ -66,6 +69,7 @@ func riskOf(kind health.RiskKind, err error) []health.Risk {
 	}
 	// Every user may read findings. An invalid value may contain secrets, as when a quotation mark is not closed.
 	detail := regexp.MustCompile(`(invalid value) "(\\.|[^"\\])*"`).ReplaceAllString(host.ExplainSandbox(err).Error(), "$1")
+	detail = strings.Replace(detail, ": listen: ", ": ", 1)
 	detail, _, _ = strings.Cut(strings.ReplaceAll(detail, `\n`, "\n"), "\n")
 	for _, prefix := range []string{"config: ", "listen: ", "peer: "} {
 		detail = strings.TrimPrefix(detail, prefix)
@@ -141,48 +145,51 @@ func (s *Server) handshakeRisks(ctx context.Context) (all []health.Risk) {
 	return all
 }
 
-// restartRisks compares the settings of the next start with the running member.
+// restartRisks rehearses the next start, and compares its settings with those of the running member.
 func (s *Server) restartRisks(ctx context.Context, parse func() (*config.Server, error)) []health.Risk {
-	var next *config.Server
-	parsed := make(chan error, 1)
-	go func() { // Parsing may wait for a name server, which must not delay a shutdown.
+	r := rehearsal{preparation: preparation{running: s.configured}, listening: s.Settings, authEnabled: s.member.View().Users().Enabled()}
+	var found mistake.Found
+	checked := make(chan error, 1)
+	go func() { // It may wait for a name server or a file server, which must not delay a shutdown.
 		var err error
-		next, err = parse()
-		parsed <- err
+		if r.settings, err = parse(); err == nil {
+			found = r.run(ctx)
+		}
+		checked <- err
 	}()
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-parsed:
+	case err := <-checked:
 		if err != nil {
 			return riskOf(health.InvalidSettings, err)
 		}
 	}
-	all := slices.Concat(s.newCertificateRisks(next), s.addressRisks(ctx, next))
-	if next.Replica != s.configured.Replica {
-		all = append(all, health.Risk{Kind: health.InvalidSettings, Detail: `only "kvorum rejoin" can change --replica`})
+	all := s.addressRisks(ctx, r.settings)
+	isLost := len(all) > 0 && all[0].Kind == health.LostAddress
+	for _, err := range found.Start {
+		if !isLost || !errors.Is(err, syscall.EADDRNOTAVAIL) {
+			all = append(all, riskOf(health.InvalidSettings, err)...)
+		}
 	}
-	for _, change := range s.harmfulChanges(next) {
+	all = slices.Concat(all, s.newCertificateRisks(r.settings), riskOf(health.HarmfulSettings, found.Backups))
+	for _, change := range s.harmfulChanges(r.settings) {
 		all = append(all, health.Risk{Kind: health.HarmfulSettings, Detail: change})
 	}
 	return all
 }
 
-// newCertificateRisks checks the certificates that only the next start would use.
+// newCertificateRisks checks the certificates that only the next start would use. The rehearsal reports those that do not load.
 func (s *Server) newCertificateRisks(next *config.Server) (all []health.Risk) {
 	if isProvided(next.PeerTLS) && !reflect.DeepEqual(next.PeerTLS, s.configured.PeerTLS) {
-		c, err := peerCredentials(next, nil, discardLog)
-		if err != nil {
-			return riskOf(health.InvalidSettings, err)
+		if c, err := peerCredentials(next, nil, discardLog); err == nil {
+			all = s.peerCertificateRisks(c)
 		}
-		all = s.peerCertificateRisks(c)
 	}
 	if isProvided(next.ClientTLS) && !reflect.DeepEqual(next.ClientTLS, s.configured.ClientTLS) {
-		c, err := clientCredentials(next, new(listeners), discardLog)
-		if err != nil {
-			return riskOf(health.InvalidSettings, err)
+		if c, err := clientCredentials(next, new(listeners), discardLog); err == nil {
+			all = append(all, clientCertificateRisks(c, next)...)
 		}
-		all = append(all, clientCertificateRisks(c, next)...)
 	}
 	return all
 }
@@ -216,6 +223,9 @@ func publicAddressRisks(own string, sources []string) []health.Risk {
 func (s *Server) harmfulChanges(next *config.Server) (all []string) {
 	if next.DataDir != s.configured.DataDir && !isSameDir(datadir.Find(next.DataDir), s.dir.Path) {
 		all = append(all, fmt.Sprintf("it would use the data directory %s instead of %s", next.DataDir, s.configured.DataDir))
+	}
+	if own, other := logDir(s.configured, s.dir), logDir(next, s.dir); own != other && !isSameDir(own, other) && datadir.HasLog(other) {
+		all = append(all, fmt.Sprintf("it would use the log in %s instead of %s", other, own))
 	}
 	becomesLocal := func(from, to config.URLs) bool {
 		return !loopback.Only(from.Strings()...) && loopback.Only(to.Strings()...)

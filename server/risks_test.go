@@ -173,6 +173,16 @@ func TestRisks_AreReportedBeforeARestart(t *testing.T) {
 		{"invalid YAML", "configuration-invalid", "m2.yaml", func() { s.configure("\tname: x") }},
 		{"invalid value", "configuration-invalid", "max-txn-ops: invalid value: must", func() { s.configure("max-txn-ops: secret") }},
 		{"path of a missing certificate", "configuration-invalid", "no such file", func() { s.configure("peer-cert-file: " + s.path("none")) }},
+		{"log in a missing directory", "configuration-invalid", "--log-outputs", func() { s.configure("log-outputs: [" + s.path("none/log") + "]") }},
+		{"another log directory", "configuration-invalid", "remove --wal-dir", func() { s.configure("wal-dir: " + s.path("wal")) }},
+		{"port of another member", "configuration-invalid", "is in use", func() {
+			s.configure("listen-metrics-urls: http://" + s.members[0].Settings.ListenPeerURLs[0].Host)
+		}},
+		{"own port twice", "configuration-invalid", "also an address", func() {
+			s.configure("listen-metrics-urls: http://" + s.members[1].Settings.ListenPeerURLs[0].Host)
+		}},
+		{"endpoint without a scheme", "configuration-invalid", "must be a URL", func() { s.configure("backup-to: s3://b/p?endpoint=127.0.0.1:1") }},
+		{"keys of two kinds", "configuration-harmful", "every backup", func() { s.configure("backup-recipients: " + mixedRecipients(t)) }},
 		{"another role", "configuration-invalid", "replica", func() { s.configure("replica: true") }},
 		{"another data directory", "configuration-harmful", "instead of", func() { s.configure("data-dir: " + s.path("empty")) }},
 		{"force-new-cluster", "configuration-harmful", "all other members", func() { s.configure("force-new-cluster: true") }},

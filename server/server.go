@@ -6,6 +6,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -171,18 +172,17 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		}
 	}()
 
-	options, err := apiOptions(s.Settings, s.metrics, s.log)
-	if err != nil {
+	p := preparation{settings: s.Settings}
+	if err := cmp.Or(p.prepare(s.metrics, s.log)...); err != nil {
 		return nil, err
 	}
-	s.tracer = newTracer(s.Settings, s.metrics, s.log)
-	if !settings.Witness {
-		if s.archiver, err = newArchiver(s.Settings, s.metrics, s.log); err != nil {
-			return nil, err
-		}
+	if p.backupsErr != nil {
+		s.log.Error("automatic backups cannot be encrypted", "error", p.backupsErr)
 	}
+	options := p.api
+	s.archiver, s.tracer = p.archiver, newTracer(s.Settings, s.metrics, s.log)
 
-	start, err := s.planStart(ctx)
+	start, err := s.planStart(ctx, p.start)
 	if err != nil {
 		return nil, err
 	}

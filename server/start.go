@@ -17,16 +17,9 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// planStart decides how the server starts, and validates its settings before any file changes. If the data directory
+// planStart completes the plan of the start, and waits for its addresses before any file changes. If the data directory
 // belongs to etcd, it converts that and returns the plan for the result.
-func (s *Server) planStart(ctx context.Context) (*bootstrap.Start, error) {
-	start, err := bootstrap.Inspect(s.Settings, s.log)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkFiles(s.Settings); err != nil {
-		return nil, err
-	}
+func (s *Server) planStart(ctx context.Context, start *bootstrap.Start) (*bootstrap.Start, error) {
 	if err := s.settleHost(ctx, start); err != nil {
 		return nil, err
 	}

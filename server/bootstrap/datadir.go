@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/base/filelock"
+	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
@@ -142,7 +143,7 @@ func checkWritable(path string) error {
 	if info, err := os.Stat(path); err == nil && !info.IsDir() {
 		return fmt.Errorf("data directory %s is a file: choose another --data-dir", path)
 	}
-	switch err := mayWrite(path); {
+	switch err := host.MayWrite(path); {
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, syscall.EROFS):
 		return readOnly(path)

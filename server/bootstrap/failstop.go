@@ -65,6 +65,9 @@ func (d *DataDir) RemedyDamage(s *config.Server, opened error) error {
 	}
 	remedy := "In a cluster, add it again as a new member: " + rejoinAdvice(d.Path, peerURLs) +
 		". If it is the only member, restore a backup"
+	if foreign {
+		remedy = "If --wal-dir or --data-dir was changed, undo that. " + remedy
+	}
 	var requestErr error
 	if s.InitialClusterState == "auto" && d.Identity.Started && !foreign {
 		if _, requestErr = d.requestRejoin(s.Join, ""); requestErr == nil {
@@ -82,7 +85,7 @@ func (d *DataDir) RemedyDamage(s *config.Server, opened error) error {
 // connect from these hosts.
 func (d *DataDir) RefuseBootstrap(hosts string) error {
 	return d.recordStop(fmt.Errorf("%s is empty, but members of an existing cluster connect to this address "+
-		"from %s, so no new cluster is bootstrapped: mount the disk if it is missing; otherwise run "+
+		"from %s, so no new cluster is bootstrapped: undo a change of --data-dir or --name, or mount the disk if it is missing; otherwise run "+
 		"`kvorum join-token --rejoin` on one of those hosts, and follow its output", d.Path, hosts))
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/kvorum/kvorum/internal/base/mistake"
 	"github.com/kvorum/kvorum/internal/base/pemfile"
 )
 
@@ -62,7 +63,10 @@ var (
 func NewJWT(o JWTOptions) (*JWT, error) {
 	t := &JWT{method: jwt.GetSigningMethod(o.Method), ttl: o.TTL}
 	if t.method == nil || o.Method == "none" {
-		return nil, fmt.Errorf("%w: %q", errMethod, o.Method)
+		return nil, mistake.Anywhere(fmt.Errorf("%w: %q", errMethod, o.Method))
+	}
+	if o.PrivateKeyFile == "" && o.PublicKeyFile == "" {
+		return nil, mistake.Anywhere(errMissingKey)
 	}
 	private, err := readKey(o.PrivateKeyFile)
 	if err != nil {
@@ -74,7 +78,7 @@ func NewJWT(o JWTOptions) (*JWT, error) {
 	}
 	if strings.HasPrefix(o.Method, "HS") {
 		if len(public) > 0 {
-			return nil, fmt.Errorf("%w: %s has no public key", errOptions, o.Method)
+			return nil, mistake.Anywhere(fmt.Errorf("%w: %s has no public key", errOptions, o.Method))
 		}
 		if len(private) == 0 {
 			return nil, errMissingKey

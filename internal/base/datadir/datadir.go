@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // Names within a data directory.
@@ -23,4 +24,10 @@ const (
 func IsNew(dir string) bool {
 	_, err := os.Stat(filepath.Join(Find(dir), Identity))
 	return errors.Is(err, fs.ErrNotExist)
+}
+
+// HasLog reports whether a directory contains a segment of a Raft log. One that cannot be listed may.
+func HasLog(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return os.IsPermission(err) || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return filepath.Ext(e.Name()) == ".wal" })
 }

@@ -199,3 +199,8 @@ func (o *Output) reportMissing(isJSON bool) {
 		o.missing = 0
 	}
 }
+
+// IsStream reports whether a value of --log-outputs stands for the standard output or error, and not for a file.
+func IsStream(name string) bool {
+	return name == "stdout" || name == "stderr" || name == "default" || name == "systemd/journal"
+}

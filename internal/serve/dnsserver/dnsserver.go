@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvorum/kvorum/internal/base/mistake"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/metric"
 )
@@ -54,7 +55,7 @@ func Listen(o Options) (*Server, error) {
 	domain := strings.ToLower(strings.TrimSuffix(cmp.Or(o.Domain, DefaultDomain), "."))
 	for label := range strings.SplitSeq(domain, ".") {
 		if !services.IsLabel(label) || len(domain) > 100 { // leaves room for the names below it
-			return nil, fmt.Errorf("--dns-domain %q is not a valid domain name of at most 100 bytes", o.Domain)
+			return nil, mistake.Anywhere(fmt.Errorf("--dns-domain %q is not a valid domain name of at most 100 bytes", o.Domain))
 		}
 	}
 	s := &Server{zone: domain + ".", role: cmp.Or(o.Role, DefaultRole), datacenter: o.Datacenter, unscaledWeights: o.UnscaledWeights}

@@ -23,11 +23,11 @@ func outputs(settings config.Log) (w io.Writer, closeAll func(), err error) {
 	}
 	add := func(o *logging.Output) { all, closers = append(all, o), append(closers, o.Flush) }
 	for _, name := range settings.Outputs {
-		switch name {
-		case "default", "stderr", "systemd/journal":
-			add(logging.Stderr)
-		case "stdout":
+		switch {
+		case name == "stdout":
 			add(logging.NewOutput(os.Stdout))
+		case logging.IsStream(name):
+			add(logging.Stderr)
 		default:
 			f, err := openLog(name, settings)
 			if err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/server"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -61,5 +62,26 @@ func TestOutputs_SurviveOneThatFails(t *testing.T) {
 	closeAll()
 	if got, err := os.ReadFile(file); string(got) != "line\n" {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestOutputs_FailExactlyIfTheCheckSaysSo(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"stdout", "systemd/journal", os.DevNull, dir, dir + "/log", dir + "/log/below", dir + "/missing/log", dir + "/data/log"} {
+		s, _, err := config.Parse([]string{
+			"--log-outputs=" + name, "--data-dir=" + dir + "/data", "--listen-peer-urls=http://127.0.0.1:0",
+			"--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0",
+		}, nil, "kvorum")
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := server.Options{Settings: s}.Check(t.Context())
+		_, closeAll, err := outputs(s.Log)
+		if (err != nil) != (len(found.Start) > 0) {
+			t.Errorf("%s: got %v, but the check has found %q", name, err, found.Start)
+		}
+		if err == nil {
+			closeAll()
+		}
 	}
 }

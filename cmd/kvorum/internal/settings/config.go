@@ -16,8 +16,10 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/mistake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/server"
 )
 
 // Command returns the command config.
@@ -53,7 +55,7 @@ func Command(*cli.App) *cobra.Command {
 	}
 	cli.Family(cmd,
 		inspecting("check", "Report all errors in the configuration of a server",
-			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with line numbers. The exit code is 1 if a server would not start.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
+			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with line numbers. The exit code is 1 if a server would not start, or all its\nbackups would fail, on any machine. Problems with the files and ports of this machine are warnings.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
 			"kvorum config check /etc/kvorum.yaml\nkvorum config check --name m1 --listen-client-urls https://10.0.0.1:2379", checkConfig),
 		inspecting("show", "Show the value of each setting and where it comes from",
 			"Show the value of each setting that \"kvorum server\" would use, and where it comes from: the default, the\nfile, the environment or a flag. Passwords and tokens are hidden. -w json prints JSON.",
@@ -138,6 +140,17 @@ func outputFormat(args []string) (rest []string, asJSON bool, err error) {
 func checkConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
 	out := cmd.OutOrStdout()
 	warnings := 0
+	local, backups := r.Rehearse(func(s *config.Server) mistake.Found { return server.Options{Settings: s}.Check(cmd.Context()) })
+	failure := "a server would not start with this configuration"
+	if backups != "" {
+		if len(r.Errors) == 0 {
+			failure = "a server would make no backups with this configuration"
+		}
+		r.Errors = append(r.Errors, backups)
+	}
+	for _, text := range local {
+		r.Notes = append(r.Notes, config.Note{Level: slog.LevelWarn, Text: "on this machine: " + text})
+	}
 	if asJSON {
 		report := struct {
 			Errors   []string `json:"errors"`
@@ -163,10 +176,13 @@ func checkConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
 		}
 	}
 	if len(r.Errors) > 0 {
-		return errors.New("a server would not start with this configuration")
+		return errors.New(failure)
 	}
-	if !asJSON && warnings == 0 {
+	if !asJSON && warnings == len(local) { // It may be meant for another machine.
 		fmt.Fprintln(out, "The configuration is valid.")
+	}
+	if !asJSON && len(local) > 0 {
+		fmt.Fprintln(out, "But on this machine and as this user, a server would not start with it.")
 	}
 	return nil
 }

@@ -44,6 +44,8 @@ func TestConfigCommand(t *testing.T) {
 		{"show -w yaml", "", true},
 		{"check VARIABLES", `error:   invalid value "loud" for variable ETCD_LOG_LEVEL`, true},
 		{"show VARIABLES --log-level=info -w json", `"name":"name","value":"m3","source":"environment","from":"ETCD_NAME"},{"name":"data-dir","value":"/`, false},
+		{"check --backup-to=s3://b?endpoint=127.0.0.1:1", "error:   automatic backups: the endpoint", true},
+		{"check --log-outputs=FILE/log", "warning: on this machine: --log-outputs: open FILE/log: not a directory", false},
 		{"check --help", "Usage:", false},
 		{"check --name=m4 --data-dir=none --initial-cluster=m1=http://10.0.0.1:2380", "error:   --name=m4 is not in --initial-cluster", true},
 		{"check --join-token=kvj1_x --data-dir=none", "error:   --join-token requires --join", true},
