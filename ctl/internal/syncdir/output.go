@@ -107,7 +107,7 @@ func (d *directory) prepare(u update) (change, error) {
 	if u.check == nil || gap.Decide() != lineage.Apply || d.hasWritten(u.keys) {
 		return d, nil
 	}
-	temp, err := os.MkdirTemp("", "kvorum-check-")
+	temp, err := directoryForCheck(d.name)
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +116,17 @@ func (d *directory) prepare(u update) (change, error) {
 		return nil, err
 	}
 	return d, u.check(temp, d.name)
+}
+
+// directoryForCheck creates a directory for the files that are proposed for a target. If possible, it is as protected as that.
+func directoryForCheck(target string) (string, error) {
+	const pattern = "kvorum-check-"
+	if durable.VolumeOf(target).Protection > durable.VolumeOf(os.TempDir()).Protection {
+		if dir, err := os.MkdirTemp(sharedMemory, pattern); err == nil {
+			return dir, nil
+		}
+	}
+	return os.MkdirTemp("", pattern)
 }
 
 // hasWritten also compares the values, because a candidate has the revision of the folder.

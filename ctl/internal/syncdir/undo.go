@@ -10,9 +10,12 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
+// sharedMemory is a directory in memory that every user may write.
+const sharedMemory = "/dev/shm"
+
 // newVault returns the place for the originals that the candidates of all jobs replace.
 func (s *syncer) newVault() folder.Vault {
-	v := folder.Vault{Warn: func(text string) { s.logf("Warning: %s", folder.PrintableLine(text)) }}
+	v := folder.Vault{InMemory: sharedMemory, Warn: func(text string) { s.logf("Warning: %s", folder.PrintableLine(text)) }}
 	if state := stateDirectory(); filepath.IsAbs(state) {
 		v.Dirs = append(v.Dirs, filepath.Join(state, "kvorum-sync"))
 	}

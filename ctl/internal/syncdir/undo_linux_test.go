@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/internal/base/durable"
 	sh "github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -45,7 +46,7 @@ func (h *host) agent(template string) func(context.Context) {
 	sy.cmd.SetErr(io.Discard)
 	sy.shell = &shell{output: io.Discard, logf: sy.logf}
 	must(h.t, sy.configure([]string{h.Prefix, h.dir + "/etc"}))
-	sy.vault.Dirs = h.state
+	sy.vault.Dirs, sy.vault.InMemory = h.state, ""
 	reload := func(context.Context, string) error {
 		h.loaded = h.contents()
 		if err := h.service.read(false); err != nil {
@@ -238,11 +239,8 @@ func TestSync_WithdrawnCandidatesLeaveNoTrace(t *testing.T) {
 			for i := range testenv.ByTier[uint64](1, 8, 300) {
 				withHost(t, first+i, state, func(t *testing.T, h *host) {
 					inventory, possible := h.inventory, withdrawals
-					if name != "same file system" {
-						inventory = func() []string { return withoutInodes(h.inventory()) }
-					}
 					if state == "" { // the process must survive
-						possible = withdrawals[:1]
+						inventory, possible = func() []string { return withoutInodes(h.inventory()) }, withdrawals[:1]
 					}
 					for version := 0; version < 8; version += 2 {
 						var tried []string
@@ -345,5 +343,15 @@ func TestSync_RestoresOnlyACandidateThatWasNotPromoted(t *testing.T) {
 				t.Errorf("the machine claims a release: %+v, %v", all, err)
 			}
 		})
+	}
+}
+
+func TestSync_ChecksFilesForMemoryInMemory(t *testing.T) {
+	t.Setenv("TMPDIR", "/var/tmp")
+	dir, err := directoryForCheck(sharedMemory + "/missing/target")
+	must(t, err)
+	defer os.Remove(dir)
+	if durable.VolumeOf(dir).Protection != durable.VolumeOf(sharedMemory).Protection {
+		t.Errorf("the check would find its files in %s", dir)
 	}
 }

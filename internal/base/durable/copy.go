@@ -1,9 +1,11 @@
 package durable
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 )
 
@@ -40,6 +42,25 @@ func (p Path) Copy() (*Copy, error) {
 		return nil, err
 	}
 	return c, nil
+}
+
+// IsAt reports whether a path with some metadata needs no restoration. A directory needs it only if it is empty, as after an
+// interrupted Mkdir, so that a mode that was set by hand stays.
+func (c *Copy) IsAt(p Path, info fs.FileInfo) bool {
+	if info.Mode().Type() != c.Mode.Type() {
+		return false
+	}
+	if info.IsDir() && !isEmptyDir(p) {
+		return true
+	}
+	now, _ := p.Copy() // one that cannot be read differs
+	return now != nil && now.Mode == c.Mode && now.UID == c.UID && now.GID == c.GID && bytes.Equal(now.Content, c.Content) &&
+		maps.EqualFunc(now.Attributes, c.Attributes, bytes.Equal)
+}
+
+func isEmptyDir(p Path) bool {
+	entries, err := fs.ReadDir(p.Root.FS(), p.Name)
+	return err == nil && len(entries) == 0
 }
 
 func (c *Copy) metadata() *metadata {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,6 +26,8 @@ type journal struct {
 	root *os.Root // Undo.dir
 	name string   // of the directory with the index and the links; "": none
 	dir  *os.Root // that directory, or nil
+
+	unstored []string // the paths whose copies stay out of the index, because it is less protected than their mounts
 }
 
 // open returns a journal without a trial if there is none. The caller closes it.
@@ -33,7 +36,7 @@ func (u Undo) open(root *os.Root) (*journal, error) {
 		j.attach(root)
 		return j, nil
 	}
-	for _, name := range u.vault.find(u.id) {
+	for _, name := range u.vault.find(u) {
 		j := &journal{undo: u, name: name}
 		j.attach(root)
 		if err := j.read(); err != nil || j.Trial != (Trial{}) {
@@ -46,7 +49,7 @@ func (u Undo) open(root *os.Root) (*journal, error) {
 
 // create returns an empty journal. The caller closes it.
 func (u Undo) create(root *os.Root, t Trial) *journal {
-	j := &journal{Trial: t, Paths: map[string]int{}, undo: u, name: u.vault.create(u.id)}
+	j := &journal{Trial: t, Paths: map[string]int{}, undo: u, name: u.vault.create(u)}
 	j.attach(root)
 	return j
 }
@@ -96,10 +99,19 @@ func (j *journal) read() error {
 func (j *journal) write() {
 	v := j.undo.vault
 	if j.dir == nil {
-		v.remember(j, fmt.Errorf("none of these directories is writable and outside the service's: %s", strings.Join(v.Dirs, ", ")))
+		v.remember(j, fmt.Errorf("none of these directories is writable, outside the service's, and as protected: %s",
+			strings.Join(v.Dirs, ", ")))
 		return
 	}
-	text, _ := json.Marshal(j) // the names of files are valid text
+	index := *j
+	if len(j.unstored) > 0 {
+		index.Copies = maps.Clone(j.Copies)
+		for _, name := range j.unstored {
+			delete(index.Copies, name)
+		}
+		v.remember(j, fmt.Errorf("%s is more protected than %s", j.at(j.unstored[0]), j.name))
+	}
+	text, _ := json.Marshal(index) // the names of files are valid text
 	err := durable.SyncDir(j.name)
 	if err == nil {
 		err = replaceDurably(durable.Replacer{}, j.dir, journalIndex, text)
@@ -120,11 +132,27 @@ func (j *journal) slot(number int) durable.Path {
 
 // stored describes the link or the moved directory of a path. It returns nil if there is none.
 func (j *journal) stored(name string) fs.FileInfo {
-	if j.dir == nil || j.Paths[name] == 0 {
-		return nil
-	}
-	info, _ := j.slot(j.Paths[name]).Lstat()
+	_, info := j.original(name)
 	return info
+}
+
+// original is stored, and also returns the place.
+func (j *journal) original(name string) (durable.Path, fs.FileInfo) {
+	number := j.Paths[name]
+	if number == 0 {
+		return durable.Path{}, nil
+	}
+	if j.dir != nil {
+		if info, err := j.slot(number).Lstat(); err == nil {
+			return j.slot(number), info
+		}
+	}
+	if c := j.Copies[name]; c != nil && c.Mode.IsDir() {
+		if info, err := j.aside(number).Lstat(); err == nil && info.IsDir() {
+			return j.aside(number), info
+		}
+	}
+	return durable.Path{}, nil
 }
 
 // save records the paths that are about to change for the first time. j may be nil.
@@ -171,12 +199,12 @@ func (j *journal) keep(name string, number int, original durable.Path) error {
 			j.Copies = map[string]*durable.Copy{}
 		}
 		j.Copies[name] = c
+		if j.dir != nil && c.Mode.IsRegular() && durable.VolumeOf(original.String()).Protection > durable.VolumeOf(j.name).Protection {
+			j.unstored = append(j.unstored, name)
+		}
 	}
 	return err
 }
-
-// setAside moves an empty directory away if it is an original, and reports whether it has. j may be nil.
-func (j *journal) setAside(dir string) bool { return j != nil && j.moveIn(dir, j.at(dir)) }
 
 func (j *journal) moveIn(name string, dir durable.Path) bool {
 	return j.dir != nil && j.Paths[name] != 0 && j.stored(name) == nil && dir.Rename(j.slot(j.Paths[name])) == nil
@@ -186,13 +214,16 @@ func (j *journal) moveIn(name string, dir durable.Path) bool {
 func (j *journal) discard() (err error) {
 	j.close()
 	delete(j.undo.vault.memory, j.undo.id)
-	for _, name := range j.undo.vault.find(j.undo.id) {
+	for _, name := range j.undo.vault.find(j.undo) {
 		parent, openErr := os.OpenRoot(filepath.Dir(name))
 		if openErr != nil {
 			return openErr
 		}
-		err = cmp.Or(err, removeJournal(parent, j.undo.id))
+		err = cmp.Or(err, removeJournal(parent, filepath.Base(name)))
 		parent.Close()
+	}
+	if err == nil && j.root != nil && j.undo.file == "" {
+		removeAsides(j.root)
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -69,7 +70,7 @@ func (j *journal) clear(name string) error {
 // putBack restores the original of a path, if it has one. It adds the copy of a regular file to a batch.
 func (j *journal) putBack(name string, copies *batch) (err error) {
 	stored, c := j.stored(name), j.Copies[name]
-	if stored == nil && c == nil {
+	if (stored == nil && c == nil) || j.isUnchanged(name, stored, c) {
 		return nil
 	}
 	if err := j.root.MkdirAll(path.Dir(name), 0o755); err != nil {
@@ -89,11 +90,24 @@ func (j *journal) putBack(name string, copies *batch) (err error) {
 	return copies.add(c.Stage(j.at(name), stagedName(name)))
 }
 
+// isUnchanged reports whether a path still has its original. The candidate may have failed because the path cannot be changed,
+// which must not fail the rollback too.
+func (j *journal) isUnchanged(name string, stored fs.FileInfo, c *durable.Copy) bool {
+	now, err := j.root.Lstat(name)
+	switch {
+	case err != nil:
+		return false
+	case stored != nil:
+		return os.SameFile(stored, now)
+	}
+	return c.IsAt(j.at(name), now)
+}
+
 // moveBack moves a stored original to its path. If a mount prevents that, it returns a copy.
 func (j *journal) moveBack(name string, stored fs.FileInfo) (*durable.Copy, error) {
-	original := j.slot(j.Paths[name])
+	original, _ := j.original(name)
 	if stored.Mode().IsRegular() { // a service may reload only files that are newer than its last ones
-		_ = j.dir.Chtimes(original.Name, time.Time{}, time.Now())
+		_ = original.Root.Chtimes(original.Name, time.Time{}, time.Now())
 	}
 	switch err := original.Rename(j.at(name)); {
 	case stored.IsDir() && errors.Is(err, fs.ErrExist): // clear has left a directory

@@ -16,9 +16,10 @@ import (
 //
 //   - Before a path first changes, a durable index records whether it existed.
 //   - A file gets a hard link beside the index. A directory is moved there instead of being removed.
-//   - Neither works across file systems or in memory. So the index has a copy of each directory, and of each file without a link.
-//   - Restore removes the paths that did not exist, and puts the originals back. It can be repeated after a crash, because a
-//     link that is no longer there has been restored.
+//   - Neither works across file systems or in memory. So the Vault prefers the target's file system, and the index has a copy of
+//     each directory, and of each file without a link.
+//   - Restore removes the paths that did not exist, and puts back the originals of those that differ. It can be repeated after a
+//     crash, because a link that is no longer there has been restored.
 //
 // If the journal is lost with its process or container, only the simple design remains.
 type Undo struct {
@@ -40,6 +41,9 @@ type Trial struct {
 // begin returns the journal of a trial, or nil for the zero trial. The caller closes it.
 func (u Undo) begin(root *os.Root, t Trial) (*journal, error) {
 	if t == (Trial{}) {
+		if u.vault != nil && u.vault.memory[u.id] == nil && len(u.vault.find(u)) == 0 {
+			removeAsides(root) // their journal was lost
+		}
 		return nil, nil
 	}
 	j, err := u.open(root)
@@ -70,7 +74,7 @@ func (u Undo) locked(do func(*os.Root) error) error {
 func (u Undo) withJournal(do func(*journal) error) error {
 	_, err := os.Lstat(filepath.Join(u.dir, u.legacyName())) // a write reports any other cause than its absence
 	hasLegacy := err == nil
-	if !hasLegacy && u.vault.memory[u.id] == nil && len(u.vault.find(u.id)) == 0 {
+	if !hasLegacy && u.vault.memory[u.id] == nil && len(u.vault.find(u)) == 0 {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Clean(u.dir)); isAbsent(err) { // as in /run after a boot

@@ -38,7 +38,7 @@ func wantRestoration(t *testing.T, u Undo) {
 	if got, err := Read(u.dir); err != nil || !maps.Equal(valuesOf(got), beforeCandidate) || len(entries) != 3 {
 		t.Errorf("the directory has %v with %q: %v", entries, valuesOf(got), err)
 	}
-	if left := u.vault.find(u.id); len(left)+len(u.vault.memory) > 0 {
+	if left := u.vault.find(u); len(left)+len(u.vault.memory) > 0 {
 		t.Errorf("a journal remains: %q", left)
 	}
 }
@@ -52,7 +52,7 @@ func TestUndo_ContinuesARestorationAfterACrash(t *testing.T) {
 		for _, isLegacy := range []bool{false, true} {
 			v := &Vault{Dirs: []string{t.TempDir()}}
 			dir, u := tryCandidate(t, v)
-			journal := v.find(u.id)[0]
+			journal := v.find(u)[0]
 			index, err := os.ReadFile(filepath.Join(journal, journalIndex))
 			for _, move := range moves[:done] {
 				err = errors.Join(err, os.Rename(filepath.Join(journal, move[0]), filepath.Join(dir, move[1])))
@@ -97,7 +97,7 @@ func TestStoredJournal_RemainsReadable(t *testing.T) {
 	}
 	dir, v := t.TempDir(), &Vault{Dirs: []string{t.TempDir()}}
 	u := v.Directory(durable.Replacer{}, dir)
-	err := os.WriteFile(v.create(u.id)+"/.index", []byte(sample), 0o600)
+	err := os.WriteFile(v.create(u)+"/.index", []byte(sample), 0o600)
 	_, restored := u.Restore()
 	text, read := os.ReadFile(dir + "/l")
 	if err := errors.Join(err, restored, read); err != nil || string(text) != "1" {
@@ -128,8 +128,8 @@ func TestUndo_ForgetsADirectoryThatWasEmptied(t *testing.T) {
 		if isRecreated {
 			err = errors.Join(err, os.Mkdir(dir, 0o700))
 		}
-		if pending, read := u.Pending(); errors.Join(err, read) != nil || pending != (Trial{}) || len(v.find(u.id)) > 0 {
-			t.Errorf("Pending returns %v, %v, and leaves %q: %v", pending, read, v.find(u.id), err)
+		if pending, read := u.Pending(); errors.Join(err, read) != nil || pending != (Trial{}) || len(v.find(u)) > 0 {
+			t.Errorf("Pending returns %v, %v, and leaves %q: %v", pending, read, v.find(u), err)
 		}
 	}
 }
