@@ -62,5 +62,5 @@ func TestRestore_WarnsOfANewCABeforeItWrites(t *testing.T) {
 func TestNewMember_GetsTheSettings(t *testing.T) {
 	term := newTerminal(t)
 	term.expect(`kvorum join-token --data-dir $DATA`, " --backup-to="+term.dir+"/backups --join ")
-	term.expect(`kvorum member add m2 --learner --peer-urls https://$FREE`, "\"existing\"\nKVORUM_BACKUP_TO=\""+term.dir+"/backups\"\n")
+	term.expect(`kvorum member add m2 --learner --peer-urls https://$FREE`, "KVORUM_BACKUP_TO=\""+term.dir+"/backups\"\nETCD_NAME=\"m2\"\n")
 }

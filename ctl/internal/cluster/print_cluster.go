@@ -228,13 +228,13 @@ func memberAddOutput(r *pb.MemberAddResponse, name string, settings []equalsetti
 				}
 			}
 			p.Linef("")
+			for _, s := range settings { // first, because scripts take the last four lines
+				p.Linef("%s", s.Variable())
+			}
 			p.Linef("ETCD_NAME=%q", name)
 			p.Linef("ETCD_INITIAL_CLUSTER=%q", strings.Join(cluster, ","))
 			p.Linef("ETCD_INITIAL_ADVERTISE_PEER_URLS=%q", strings.Join(r.GetMember().GetPeerURLs(), ","))
 			p.Linef("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")
-			for _, s := range settings {
-				p.Linef("%s", s.Variable())
-			}
 		},
 	}
 }
