@@ -119,6 +119,9 @@ func (f *forwarder) registerMethod(desc *grpc.ServiceDesc, handlers map[string]r
 			parent, _ := rpc.Header(ctx, tracing.Parent)
 			state, _ := rpc.Header(ctx, tracing.State)
 			ctx, _ = f.tracer.StartCall(ctx, m.path, parent, state)
+			if m.path == pb.Auth_RoleGet_FullMethodName {
+				permission.ConfirmWhole(ctx)
+			}
 			out, err := f.forward(ctx, m, in, out)
 			err = refusal(err)
 			count(err)

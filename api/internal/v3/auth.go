@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/password"
 	"github.com/kvorum/kvorum/api/internal/token"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -218,6 +219,7 @@ func (s auth) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthRo
 	if !ok {
 		return nil, fault.RoleNotFound
 	}
+	permission.ConfirmWhole(ctx)
 	response := &pb.AuthRoleGetResponse{Header: s.header(view.Revision), Perm: role.Message().KeyPermission}
 	if role.Name == state.RootRole {
 		response.Perm = []*authpb.Permission{{PermType: authpb.Permission_READWRITE, RangeEnd: []byte{0}}}

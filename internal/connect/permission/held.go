@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -16,10 +17,23 @@ import (
 // ClipHeader asks a proxy with a namespace to narrow the permissions of a role that extend beyond it, instead of omitting them.
 const ClipHeader = "kvorum-clip-permissions"
 
+// WholeTrailer is in the response to such a request if it omits no permission. A proxy before 0.10.0 may omit some, and forwards
+// no trailer.
+const WholeTrailer = "kvorum-whole-permissions"
+
+// ConfirmWhole adds WholeTrailer to the response of a server, if the request has ClipHeader.
+func ConfirmWhole(ctx context.Context) {
+	if metadata.ValueFromIncomingContext(ctx, ClipHeader) != nil {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(WholeTrailer, "true")) // the client may have left
+	}
+}
+
 // Held is the roles and permissions of a user.
 type Held struct {
 	Roles       []string
 	Read, Write []Permission
+
+	mayLackSome bool // a server has not confirmed that it shows all
 }
 
 // HeldBy reads the permissions of a user. Every user may read its own.
@@ -31,7 +45,9 @@ func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) 
 	h := Held{Roles: u.Roles}
 	ctx = metadata.AppendToOutgoingContext(ctx, ClipHeader, "true")
 	for _, name := range u.Roles {
-		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})
+		var trailer metadata.MD
+		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name}, grpc.Trailer(&trailer))
+		h.mayLackSome = h.mayLackSome || (err == nil && trailer[WholeTrailer] == nil)
 		if err != nil && !coord.Is(err, rpctypes.ErrRoleNotFound) { // a built-in role need not exist
 			return Held{}, rpctypes.Error(err)
 		}

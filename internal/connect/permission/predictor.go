@@ -16,7 +16,8 @@ const predictionAge = 30 * time.Second
 //
 // A wrong "no" is worse than a denial, because the client would then ignore a rollout or a folder's stages. And the permissions
 // that a client sees may be wrong behind a namespace: proxies before 0.10.0 ignore ClipHeader, and etcd's proxy shows permissions
-// with the namespace. So a Predictor relies on them only if they also explain the access that the client is known to need.
+// with the namespace. So a Predictor relies on them only if the server confirms that they are whole, and if they also explain the
+// access that the client is known to need.
 type Predictor struct {
 	// Immutable.
 	auth    pb.AuthClient
@@ -70,7 +71,7 @@ func (p *Predictor) read(ctx context.Context) *Held {
 		return nil
 	}
 	held, err := HeldBy(ctx, p.auth, user)
-	if err != nil {
+	if err != nil || held.mayLackSome {
 		return nil
 	}
 	p.revision = status.AuthRevision
