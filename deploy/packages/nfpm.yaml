@@ -29,6 +29,8 @@ contents:
   - { src: "${SOURCE}/deploy/systemd/kvorum-register@.service", dst: "/usr/lib/systemd/system/kvorum-register@.service" }
   - { src: "${SOURCE}/deploy/systemd/etcd.conf", dst: /etc/etcd/etcd.conf, type: config|noreplace, file_info: { mode: 0640 } } # may contain passwords
   - { src: "${SOURCE}/deploy/systemd/proxy.conf", dst: /etc/kvorum/proxy.conf, type: config|noreplace, file_info: { mode: 0640 } }
+  - { dst: /etc/kvorum/sync, type: dir }
+  - { dst: /etc/kvorum/register, type: dir }
   - { src: "${TREE}/share/doc/kvorum", dst: /usr/share/doc/kvorum, type: tree }
   - { src: "${TREE}/share/man/man1", dst: /usr/share/man/man1, type: tree }
   - { src: "${TREE}/share/bash-completion/completions", dst: /usr/share/bash-completion/completions, type: tree }

@@ -72,6 +72,50 @@ systemctl enable --now kvorum-proxy
 [ "$(kvorum get greeting --print-value-only --endpoints 127.0.0.1:23790)" = hello ]
 [ "$(ps -o uid= -p "$(systemctl show -P MainPID kvorum-proxy)")" -ne 0 ]
 
+step "sync and register together: a rollback does not wait for DNS caches, but a stop does"
+cat >/run/systemd/system/shop.service <<UNIT
+[Service]
+ExecStart=/usr/bin/systemd-socket-activate --listen 127.0.0.1:8000 --accept /bin/true
+UNIT
+cat >/etc/kvorum/sync/shop.conf <<CONF
+KVORUM_ENDPOINTS=127.0.0.1:2479
+FOLDER=/config/
+OPTIONS='/run/shop --report --exec "systemctl reload-or-restart shop"'
+CONF
+printf '%s\n' KVORUM_ENDPOINTS=127.0.0.1:2479 'OPTIONS=shop 127.0.0.1:8000' >/etc/kvorum/register/shop.conf
+listed() { until kvorum services shop 2>&1 | grep -q passing; do sleep 0.2; done; }
+current() { until kvorum machines | grep -q ' current '; do sleep 0.2; done; }
+# The seconds from the moment at which register began to stop until the service did.
+drained() {
+	echo $((($(systemctl show -P ActiveExitTimestampMonotonic shop) - $(systemctl show -P ActiveExitTimestampMonotonic kvorum-register@shop)) / 1000000))
+}
+echo 'pool: 1' | kvorum apply - /config/ --message first --yes
+systemctl enable --runtime kvorum-register@shop
+systemctl start shop kvorum-sync@shop
+current
+echo 'pool: 2' | kvorum apply - /config/ --message second --yes --wait
+listed
+shop=$(systemctl show -P MainPID shop)
+kvorum release rollback /config/ --wait
+listed
+[ "$(systemctl show -P MainPID shop)" != "$shop" ]
+echo "unlisted for $(drained) s before the restart"
+[ "$(drained)" -lt 5 ]
+systemctl restart shop
+[ "$(drained)" -ge 7 ]
+
+step "the agents stop before a local member"
+listed
+systemctl stop kvorum kvorum-sync@shop shop
+for agent in kvorum-sync@shop kvorum-register@shop; do
+	[ "$(systemctl show -P After $agent | tr ' ' '\n' | grep -cx kvorum.service)" = 1 ]
+done
+systemctl start kvorum
+never grep ' current \| silent ' <(kvorum machines)
+never grep 'passing\|silent' <(kvorum services shop 2>&1)
+systemctl disable --runtime kvorum-register@shop
+rm /etc/kvorum/{sync,register}/shop.conf
+
 step "upgrade: the member goes on, and the configuration is kept"
 member=$(systemctl show -P MainPID kvorum)
 apt install --reinstall "$deb"

@@ -118,7 +118,7 @@ on app "printf '%s\n' KVORUM_ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.2:23
 client="set -a; . ./client.conf;"
 on app "$client kvorum put /shop/colour blue; kvorum put /shop/config/step 0; ! kvorum put /other x"
 on m1 "kvorum backup list /mnt/backups; kvorum del --prefix /shop/colour; kvorum restore-prefix /shop/colour --at 2 --yes"
-on app "mkdir -p /etc/kvorum/sync; { cat client.conf; echo FOLDER=/shop/config/; echo OPTIONS=/etc/shop; } >/etc/kvorum/sync/shop.conf
+on app "{ cat client.conf; echo FOLDER=/shop/config/; echo OPTIONS=/etc/shop; } >/etc/kvorum/sync/shop.conf
 	systemctl enable --now kvorum-proxy kvorum-sync@shop"
 on app "cat >writer" <<'END'
 while sleep 1; do
