@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -22,6 +23,17 @@ type statusServer struct {
 	pb.UnimplementedMaintenanceServer
 	cluster, leader uint64
 	history         byte
+	source          string // of a standby
+	promoted        bool
+}
+
+type followServer struct {
+	followpb.UnimplementedFollowServer
+	of statusServer
+}
+
+func (s followServer) Status(context.Context, *followpb.StatusRequest) (*followpb.StatusResponse, error) {
+	return &followpb.StatusResponse{Source: s.of.source, Promoted: s.of.promoted}, nil
 }
 
 func (s statusServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
@@ -38,6 +50,7 @@ func TestStatus_ComparesTheConfiguredEndpoints(t *testing.T) {
 		}
 		server := grpc.NewServer()
 		pb.RegisterMaintenanceServer(server, s)
+		followpb.RegisterFollowServer(server, followServer{of: s})
 		go server.Serve(l)
 		t.Cleanup(server.Stop)
 		return l.Addr().String()
@@ -52,6 +65,11 @@ func TestStatus_ComparesTheConfiguredEndpoints(t *testing.T) {
 		"another cluster": {statusServer{cluster: 2, leader: 2, history: 2}, "several-clusters"},
 		"another leader":  {statusServer{cluster: 1, leader: 2}, "split"},
 		"another history": {statusServer{cluster: 1, leader: 1, history: 2}, "split"},
+
+		"its standby":               {statusServer{cluster: 2, leader: 2, source: "http://" + first}, "healthy"},
+		"a standby by another name": {statusServer{cluster: 2, leader: 2, source: serve(statusServer{cluster: 1})}, "healthy"},
+		"the standby of a third":    {statusServer{cluster: 2, leader: 2, source: serve(statusServer{cluster: 3})}, "several-clusters"},
+		"a promotion by force":      {statusServer{cluster: 2, leader: 2, source: first, promoted: true}, "several-clusters"},
 	} {
 		cfg := clientv3.Config{Endpoints: []string{first, serve(tt.other)}}
 		t.Run(name, func(t *testing.T) {
