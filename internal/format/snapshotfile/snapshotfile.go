@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -73,7 +74,7 @@ func (o Options) read(ctx context.Context, file *os.File) (File, error) {
 		return File{}, errors.New("it lists the pieces of an incremental backup: " + useDestination(name))
 	case strings.HasSuffix(strings.TrimSuffix(name, ".age"), ".changes.zst"):
 		return File{}, changesError(name)
-	case bytes.HasPrefix(head, []byte(zstdMagic)), bytes.HasPrefix(head, []byte(ageMagic)):
+	case isZstd(head), bytes.HasPrefix(head, []byte(ageMagic)):
 		f, err := o.decode(ctx, from)
 		if err != nil {
 			return File{}, err
@@ -152,6 +153,12 @@ func checkFormat(f File) error {
 	return errors.New("it is not an etcd database, and its format is unknown")
 }
 
+// isZstd also accepts a file that begins with a skippable frame, as those of pzstd do.
+func isZstd(head []byte) bool {
+	const skippableMagic = 0x184d2a50 // the last four bits are free
+	return bytes.HasPrefix(head, []byte(zstdMagic)) || (len(head) >= 4 && binary.LittleEndian.Uint32(head)&^0xf == skippableMagic)
+}
+
 // decode decrypts and decompresses a file into an unlinked one, of which a crash leaves nothing.
 func (o Options) decode(ctx context.Context, from *bufio.Reader) (_ File, err error) {
 	if head, _ := from.Peek(len(ageMagic)); string(head) == ageMagic {
@@ -160,7 +167,7 @@ func (o Options) decode(ctx context.Context, from *bufio.Reader) (_ File, err er
 		}
 	}
 	var plain io.Reader = from
-	if head, _ := from.Peek(len(zstdMagic)); string(head) == zstdMagic {
+	if head, _ := from.Peek(len(zstdMagic)); isZstd(head) {
 		d, err := zstd.NewReader(from, zstd.WithDecoderConcurrency(1))
 		if err != nil {
 			return File{}, err

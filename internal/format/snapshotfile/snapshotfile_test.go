@@ -61,6 +61,7 @@ func TestOpen_ReadsOwnFilesAndNamesOthers(t *testing.T) {
 	}{
 		{"plain.db", "", plain, ""},
 		{"renamed", "", compressed(plain), ""},
+		{"by pzstd", "", append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00size"), compressed(plain)...), ""},
 		{"a.db.zst.age", keyFile, encrypted, ""},
 		{"b.db.zst.age", "", encrypted, "--identity"},
 		{"cut.db.zst", "", compressed(plain)[:50], "decompress"},
