@@ -91,6 +91,9 @@ func parse(text []byte, format Format, o Options, ambiguities *ambiguities) (Doc
 		err = d.readExport(root, ambiguities)
 		return d, err
 	}
+	if first := root.get("0"); root.kind == list && first.has("key") && first.has("value") && !o.Nested {
+		return d, root.errorf("expected keys with values; if this is a file for 'consul kv import', add \"flags\": 0 to its first entry")
+	}
 	if root.kind != mapping {
 		return d, root.errorf("expected keys with values, such as \"colour: blue\"")
 	}

@@ -289,3 +289,9 @@ func TestEncode_TextStaysText(t *testing.T) {
 		t.Errorf("Printable returns %q, want %q", got, want)
 	}
 }
+
+func TestParse_NamesTheFlagsThatAConsulFileLacks(t *testing.T) {
+	if _, err := Parse([]byte(`[{"key": "a", "value": "MQ=="}]`), JSON, Options{}); err == nil || !strings.Contains(err.Error(), `"flags": 0`) {
+		t.Errorf("got %v", err)
+	}
+}
