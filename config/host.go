@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/base/netaddr"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // A side is the peer port or the client port.
@@ -102,7 +103,14 @@ func (p *parser) hosts(s *Server, remote []string) (advertised string, addresses
 		if addresses, err = p.named(context.Background(), host); err != nil {
 			return "", nil, fmt.Errorf("config: --host=%s: %w", host, err)
 		}
-		if net.ParseIP(addresses[0]).IsLoopback() {
+		if !net.ParseIP(addresses[0]).IsLoopback() {
+			return host, addresses, nil
+		}
+		// Debian gives a machine's own name the address 127.0.1.1, while the other members resolve it to the real one.
+		if source, ok := p.addressToward(remote); ok {
+			p.note(slog.LevelInfo, "--host=%s resolves to %s here, so this member also listens on %s", host, addresses[0], source)
+			addresses = append([]string{source}, addresses...)
+		} else {
 			p.note(slog.LevelWarn, "--host=%s resolves to %s here, which other machines cannot reach: correct /etc/hosts", host, addresses[0])
 		}
 		return host, addresses, nil
@@ -110,6 +118,26 @@ func (p *parser) hosts(s *Server, remote []string) (advertised string, addresses
 		return "", nil, fmt.Errorf("config: --host=%s: must be a DNS name or an IP address of this machine, without a port", s.Host)
 	}
 	return host, []string{host}, nil
+}
+
+// addressToward returns the address from which this machine reaches the members at remote. A public one is accepted only for
+// members with public addresses, because a private network may come up later than the default route.
+func (p *parser) addressToward(remote []string) (source string, ok bool) {
+	if len(remote) == 0 {
+		return "", false
+	}
+	source, err := p.address(remote...)
+	if err != nil || net.ParseIP(source).IsLoopback() {
+		return "", false
+	}
+	return source, !netaddr.IsPublic(source) || slices.ContainsFunc(remote, func(address string) bool {
+		host, _, _ := net.SplitHostPort(address) // remoteMembers has checked it
+		if !netaddr.IsName(host) {
+			return netaddr.IsPublic(host)
+		}
+		all, _ := resolve.Addresses(context.Background(), host) // an unknown name is not public
+		return len(all) > 0 && netaddr.IsPublic(all[0].IP.String())
+	})
 }
 
 // recordedHost returns bootstrap.Identity.Host of the data directory, or "".

@@ -98,6 +98,12 @@ func (s *Server) movedTo() []string {
 	return wanted
 }
 
+// isLoopbackOnly reports whether this member listens only on loopback addresses, in a cluster that is not confined to them.
+func (s *Server) isLoopbackOnly() bool {
+	return loopback.Only(s.Settings.ListenPeerURLs.Strings()...) &&
+		slices.ContainsFunc(s.member.View().Members(), func(m state.Member) bool { return len(m.PeerURLs) > 0 && !loopback.Only(m.PeerURLs...) })
+}
+
 // hostsOf returns the host names and IP addresses in URLs.
 func hostsOf(urls []string) (hosts []string) {
 	for _, text := range urls {

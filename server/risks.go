@@ -43,6 +43,9 @@ func (s *Server) riskChecks(next func() (*config.Server, error)) (all []*riskChe
 	if isProvided(s.Settings.PeerTLS) {
 		add(s.handshakeRisks)
 	}
+	if own, _ := s.otherMembers(); slices.ContainsFunc(slices.Concat(own.PeerURLs, s.Settings.InitialAdvertisePeerURLs.Strings()), hasIPv6) {
+		add(s.temporaryAddressRisks)
+	}
 	if next != nil {
 		add(func(ctx context.Context) []health.Risk { return s.restartRisks(ctx, next) })
 	}
@@ -203,6 +206,22 @@ func (s *Server) addressRisks(ctx context.Context, next *config.Server) []health
 	if own := s.Settings.DerivedHost(); netaddr.IsPublic(own) {
 		_, others := s.otherMembers()
 		return publicAddressRisks(own, sourcesFor(ctx, "udp", peerURLsOf(others, nil)))
+	}
+	return nil
+}
+
+func hasIPv6(url string) bool { return strings.Contains(url, "[") }
+
+func (s *Server) temporaryAddressRisks(context.Context) []health.Risk {
+	own, _ := s.otherMembers()
+	for _, address := range hostsOf(own.PeerURLs) {
+		if lasting, isTemporary := netaddr.Lasting(address); isTemporary {
+			detail := address + " is a temporary address of the IPv6 privacy extensions"
+			if lasting != address {
+				detail += ", unlike " + lasting
+			}
+			return []health.Risk{{Kind: health.TemporaryAddress, Detail: detail}}
+		}
 	}
 	return nil
 }

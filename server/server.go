@@ -220,7 +220,9 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	options.Machine = s.machineFacts()
 	options.Settings, options.RecentLog = s.effective, recent.Lines
 	s.outlook = newOutlook(s.riskChecks(o.NextSettings), settings.Name, s.metrics, s.log)
-	s.member.DescribeOutlook(func() health.Outlook { return health.Outlook{Risks: s.outlook.report(), MovedTo: s.movedTo()} })
+	s.member.DescribeOutlook(func() health.Outlook {
+		return health.Outlook{Risks: s.outlook.report(), MovedTo: s.movedTo(), LoopbackOnly: s.isLoopbackOnly()}
+	})
 	if s.archiver != nil {
 		options.Backups = archiver.Backups{Archiver: s.archiver}
 	}

@@ -207,3 +207,18 @@ func TestStages_ApplyInANamespaceWithinAGrant(t *testing.T) {
 		})
 	}
 }
+
+func TestStatusAndDoctor_NameTheMemberThatRunsARollout(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		s := startShop(t, c)
+		s.Want("POST releases/edit?prefix=/c/&stages=1:manual", `{"key":"L2MvYg==","message":"why"}`, 200, `"status":"running"`)
+		time.Sleep(5 * time.Second)
+		s.Exits(0, "m1 runs a rollout", "status --exit-code")
+		s.Exits(0, "m1 runs a rollout", "doctor")
+		s.Run("release abort /c/")
+		time.Sleep(30 * time.Second)
+		if out := s.Run("status"); strings.Contains(out, "rollout") {
+			t.Errorf("after the rollout: %s", out)
+		}
+	})
+}

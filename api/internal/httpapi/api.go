@@ -105,7 +105,8 @@ type API struct {
 // members call it.
 func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
 	m := &member{options: o, gate: g, calls: calls, backend: b}
-	return &API{member: m, monitor: newMonitor(m), rollouts: newRollouts()}
+	rollouts := newRollouts()
+	return &API{member: m, monitor: newMonitor(m, rollouts), rollouts: rollouts}
 }
 
 // Run collects samples and usage, and runs rollouts, until ctx ends.

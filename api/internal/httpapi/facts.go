@@ -22,7 +22,7 @@ func (mon *monitor) describe(f *health.Facts) {
 	f.Version, f.Started, f.Certificate, f.Clock = mon.options.Version, mon.started, mon.options.Certificate(), time.Now()
 	f.Connections = mon.options.Connections()
 	f.DueCertificates = mon.dueCertificates()
-	f.Refusals = mon.calls.Refusals()
+	f.Refusals, f.Rollouts = mon.calls.Refusals(), int(mon.rollouts.running.Load())
 	f.CatalogAge = time.Duration(mon.options.Services.Freshness().Age) * time.Second
 	for _, p := range mon.backend.AutopilotPlans() {
 		f.Plans = append(f.Plans, health.Plan[uint64]{Action: p.Action, Member: uint64(p.Member), Text: p.Text})

@@ -10,7 +10,8 @@ import (
 // monitor measures its member, asks the others for their measurements, and serves the routes that report them.
 type monitor struct {
 	*member
-	started time.Time
+	started  time.Time
+	rollouts *rollouts
 
 	currentAt atomic.Int64 // when the member was last known to be current, in nanoseconds since started
 
@@ -20,9 +21,10 @@ type monitor struct {
 	large   *census // finds the cause of a store that is almost full
 }
 
-func newMonitor(m *member) *monitor {
+func newMonitor(m *member, rollouts *rollouts) *monitor {
 	mon := &monitor{
-		member: m, started: time.Now(),
+		rollouts: rollouts,
+		member:   m, started: time.Now(),
 		census: newCensus(m.backend.View, countPrefixes), large: newCensus(m.backend.View, countLarge),
 	}
 	m.backend.Describe(mon.describe)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 
@@ -29,13 +30,15 @@ const (
 type rollouts struct {
 	slots  *coord.WaitKind
 	starts chan func(context.Context)
+
+	running atomic.Int32
 }
 
 func newRollouts() *rollouts {
 	host := coord.Host{Waits: &coord.Waits{Reserve: rolloutsReserved, Little: rolloutsPerUser}}
 	full := coord.Errorf(http.StatusTooManyRequests,
 		"this member already runs %d rollouts: wait for one to end, or use another member or kvorum apply", rolloutsMax)
-	return &rollouts{host.WaitKind(rolloutsMax, full), make(chan func(context.Context))}
+	return &rollouts{slots: host.WaitKind(rolloutsMax, full), starts: make(chan func(context.Context))}
 }
 
 // run runs the publishers until ctx ends.
@@ -66,6 +69,8 @@ func (ro *rollouts) start(request context.Context, f release.Folder, p release.P
 	p.Started = func(r release.Result) { outcomes <- outcome{result: r} }
 	publish := func(member context.Context) {
 		defer done()
+		ro.running.Add(1)
+		defer ro.running.Add(-1)
 		f.Store = coord.NewStore(connUntil{f.Store.Conn, member})
 		result, err := f.Publish(member, p)
 		outcomes <- outcome{result, err}

@@ -139,6 +139,8 @@ func whyUnreachable(ctx context.Context, a *cli.App, cfg clientv3.Config, m *hea
 			err = os.ErrDeadlineExceeded // "i/o timeout" is clearer than the context's error
 		}
 		switch {
+		case !connected.Load() && m.LoopbackOnly:
+			advice = m.LoopbackAdvice()
 		case !connected.Load():
 			advice = fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", urls, cli.Reason(err))
 		case silent: // The kernel accepts connections for a frozen process too.

@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 func (s clusterStatus) output() printer.Output {
@@ -51,6 +52,11 @@ func (s clusterStatus) simple(p *printer.Printer) {
 	}
 	for _, plan := range s.Autopilot {
 		p.Linef("autopilot %s", plan)
+	}
+	for _, m := range s.Members {
+		if m.Rollouts > 0 {
+			p.Linef("rollout   %s %s, which its restart would interrupt", cmp.Or(m.Name, m.ID), health.RunsRollouts(m.Rollouts))
+		}
 	}
 	if running := s.versions(); running != "" {
 		p.Linef("kvorum    %s", running)

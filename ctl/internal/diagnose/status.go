@@ -55,6 +55,7 @@ type memberStatus struct {
 	RaftIndex   uint64   `json:"raft_index"`
 	RaftApplied uint64   `json:"raft_applied_index"`
 	Errors      []string `json:"errors"`
+	Rollouts    int      `json:"rollouts,omitempty"` // those that its restart would interrupt
 }
 
 // StatusCommand returns the command status.
@@ -215,6 +216,7 @@ func readClusterStatus(ctx context.Context, a *cli.App, session *cli.Session, cf
 		}
 		s := &status.Members[i]
 		status.outdated = status.outdated || (!m.Answers && responses[i].GetLeader() != 0)
+		s.Rollouts = m.Rollouts
 		if m.Version != nil {
 			s.Kvorum = *m.Version
 		}

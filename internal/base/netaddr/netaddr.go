@@ -60,8 +60,8 @@ func Named(ctx context.Context, name string) ([]string, error) {
 	return nil, errors.New("the name resolves to no address of this machine")
 }
 
-// Source returns the address from which this machine connects to HOST:PORT. With the network "udp", it sends nothing,
-// and only consults the routing table.
+// Source returns the address from which this machine connects to HOST:PORT, or a lasting one in its place. With the
+// network "udp", it sends nothing, and only consults the routing table.
 func Source(ctx context.Context, network, target string) (string, error) {
 	dialer := net.Dialer{Timeout: resolve.Timeout}
 	c, err := dialer.DialContext(ctx, network, target)
@@ -70,5 +70,6 @@ func Source(ctx context.Context, network, target string) (string, error) {
 	}
 	defer c.Close()
 	host, _, err := net.SplitHostPort(c.LocalAddr().String())
+	host, _ = Lasting(host)
 	return host, err
 }

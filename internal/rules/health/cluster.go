@@ -109,6 +109,9 @@ type Member struct {
 	Replica    bool     `json:"replica,omitempty"`     // serves clients, and never gets a vote
 	AwaitsSwap bool     `json:"awaits_swap,omitempty"` // has run only etcd, from which the cluster has taken over
 
+	Rollouts     int  `json:"rollouts,omitempty"`      // those that it runs for the console and the HTTP API
+	LoopbackOnly bool `json:"loopback_only,omitempty"` // other machines cannot connect to its peer port, although they have to
+
 	Answers       bool     `json:"answers"`
 	Problem       Problem  `json:"problem,omitempty"` // why it does not work although it responds
 	LastAnswer    Time     `json:"last_answer"`
@@ -284,6 +287,7 @@ func (r Record) member() Member {
 		return m
 	}
 	m.Used, m.links, m.removedBy, m.holdsFormat, m.diskFull, m.logFrom = &f.Total, f.Links, f.Removed, f.HoldsFormat, f.DiskFull, f.LogFrom
+	m.Rollouts, m.LoopbackOnly = f.Rollouts, f.LoopbackOnly
 	if f.Version == "" {
 		return m
 	}

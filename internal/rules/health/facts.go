@@ -70,6 +70,8 @@ type Facts struct {
 
 	Outlook
 
+	Rollouts int `json:"rollouts,omitempty"` // those that it runs for the console and the HTTP API
+
 	Refusals   Refusals      `json:"refusals,omitzero"`
 	CatalogAge time.Duration `json:"catalog_age,omitempty"` // age of the service catalog if stale, or 0
 
@@ -79,6 +81,8 @@ type Facts struct {
 // Outlook is what a member would meet after a restart, or as the leader.
 type Outlook struct {
 	Risks []Risk `json:"risks,omitempty"` // those that the member can find alone
+
+	LoopbackOnly bool `json:"loopback_only,omitempty"` // its peer port accepts no connection from another machine
 
 	// MovedTo are the member's peer URLs if it does not listen at those that the cluster has recorded.
 	MovedTo []string `json:"moved_to,omitempty"`

@@ -100,6 +100,16 @@ func failingLinks(c *Cluster) (failing []failingLink) {
 	return failing
 }
 
+// LoopbackAdvice returns the remedy for a member that advertises an address for other machines, but cannot accept their
+// connections. It returns "" for any other member.
+func (m *Member) LoopbackAdvice() string {
+	if !m.LoopbackOnly {
+		return ""
+	}
+	return m.label() + " listens only on a loopback address, typically because /etc/hosts gives its name the address 127.0.1.1. " +
+		"Correct that file, or set --host to an address that other machines reach, and restart the member."
+}
+
 // aboutLinks returns what to do about members that run, but to which others cannot open connections.
 func aboutLinks(c *Cluster) (todo []Todo) {
 	for _, f := range failingLinks(c) {
@@ -114,8 +124,12 @@ func aboutLinks(c *Cluster) (todo []Todo) {
 			t.ID, t.Level = "link-down", Warn
 			t.Text = fmt.Sprintf("%s cannot connect to %s either, so they cannot communicate.", to, and(f.apart))
 		}
-		t.Text += fmt.Sprintf(" Let connections from %s to the peer port%s pass the firewalls, or correct its address %s if that is wrong. The last error: %s.",
-			f.from(), f.to.place(), strings.Join(f.to.PeerURLs, ","), strings.TrimPrefix(f.Error, "peer: "))
+		advice := f.to.LoopbackAdvice()
+		if advice == "" {
+			advice = fmt.Sprintf("Let connections from %s to the peer port%s pass the firewalls, or correct its address %s if that is wrong.",
+				f.from(), f.to.place(), strings.Join(f.to.PeerURLs, ","))
+		}
+		t.Text += fmt.Sprintf(" %s The last error: %s.", advice, strings.TrimPrefix(f.Error, "peer: "))
 		todo = append(todo, t)
 	}
 	return todo

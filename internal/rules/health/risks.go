@@ -27,6 +27,7 @@ const (
 	HarmfulSettings   RiskKind = "harmful-settings"   // the next start succeeds, but not as the same working member
 	LostAddress       RiskKind = "lost-address"       // the next start cannot listen
 	PublicAddress     RiskKind = "public-address"     // it has chosen a public address in a private cluster
+	TemporaryAddress  RiskKind = "temporary-address"  // the cluster has recorded an address that is going to expire
 	SmallQuota        RiskKind = "small-quota"        // its quota is lower than that of others, and almost used
 	NoBackups         RiskKind = "no-backups"         // it lacks the backup settings of the others
 	BackupsFail       RiskKind = "backups-fail"       // it cannot use its backup destination
@@ -77,6 +78,10 @@ var riskFindings = map[RiskKind]Todo{
 		Text: "Its ports may be open to the internet, and stay there after a restart. Restart it with the address to use " +
 			"as --host. The cluster records that address automatically.",
 	},
+	TemporaryAddress: {
+		ID: "address-temporary", Level: Warn, Title: "will be cut off when its address expires",
+		Text: "Restart it with a lasting address as --host. The cluster records that address automatically.",
+	},
 	SmallQuota: {
 		ID: "member-quota-low", Level: Warn, Title: "has a lower quota than other members, and has almost used it",
 		Text: "At its quota, one write that it receives stops the writes of all members. Restart it with the " +
@@ -122,6 +127,14 @@ func (f *Facts) RisksAmong(others []*Facts, mayLead bool) (all []Risk) {
 func aboutRisks(c *Cluster) (all []Todo) {
 	for i := range c.Members {
 		m := &c.Members[i]
+		if m.Rollouts > 0 {
+			all = append(all, Todo{
+				ID: "member-runs-rollout", Level: Hint, Title: m.label() + " " + RunsRollouts(m.Rollouts),
+				Text: "No other member takes a rollout over. If this member stops, the candidate is withdrawn, so restart it only " +
+					"after the rollout has ended.",
+				Page: "releases", PageTitle: "Show the releases",
+			})
+		}
 		handshakes := 0
 		for _, r := range c.risksOf(m) {
 			switch r.Kind {
@@ -147,6 +160,14 @@ func aboutRisks(c *Cluster) (all []Todo) {
 		}
 	}
 	return all
+}
+
+// RunsRollouts returns what to say after the name of a member that runs some rollouts. Every user may read it, so it names no folder.
+func RunsRollouts(n int) string {
+	if n == 1 {
+		return "runs a rollout for the console or the HTTP API"
+	}
+	return fmt.Sprintf("runs %d rollouts for the console or the HTTP API", n)
 }
 
 func (c *Cluster) risksOf(m *Member) []Risk {

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -286,7 +287,8 @@ func aboutProgress(c *Cluster) (all []Todo) {
 	if a, b := c.brokenLink(); a != nil && !explained {
 		t := Todo{
 			ID: "link-down", Level: Warn, Title: fmt.Sprintf("%s and %s are not connected", a.label(), b.label()),
-			Text: "They cannot vote for each other. Check the network and the firewalls between their peer ports.",
+			Text: "They cannot vote for each other. " +
+				cmp.Or(a.LoopbackAdvice(), b.LoopbackAdvice(), "Check the network and the firewalls between their peer ports."),
 		}
 		if c.settling(a, b) {
 			t.Text = SettlingAdvice
