@@ -1830,12 +1830,14 @@ components:
         entries_behind: {type: integer, format: int64, nullable: true}
         id: {type: string, nullable: true}
         last_answer: {type: string, format: date-time, nullable: true}
+        loopback_only: {type: boolean}
         machine: {allOf: [{$ref: '#/components/schemas/HostFacts'}], nullable: true}
         name: {type: string}
         peer_urls: {type: array, items: {type: string}}
         problem: {type: string}
         progress: {type: number, nullable: true}
         replica: {type: boolean}
+        rollouts: {type: integer, format: int64}
         round_trip_ms: {type: number, nullable: true}
         started: {type: string, format: date-time, nullable: true}
         sync_ms: {type: number, nullable: true}
@@ -2061,7 +2063,9 @@ components:
         later: {type: integer, format: int64}
         leases: {type: array, items: {$ref: '#/components/schemas/PlannedLease'}, description: 'Requests for /v3/lease/grant, to be sent before the steps.'}
         owned: {type: integer, format: int64, description: The number of keys with a lease or TTL.}
+        partly_staged: {type: boolean, description: Stages cover only some of the changed keys.}
         revision: {type: integer, format: int64}
+        staged: {type: array, items: {type: string}, description: The folders whose stages cover a changed key. The steps bypass those stages.}
         steps: {type: array, items: {$ref: '#/components/schemas/PlannedStep'}}
         warnings: {type: array, items: {type: string}}
     PlanRequest:
@@ -2296,7 +2300,9 @@ components:
       type: object
       required: [current, unfinished, releases]
       properties:
+        covered_by: {type: string, description: The outer folder whose stages cover this one.}
         current: {type: integer, format: int64, description: '0: none.'}
+        exempt: {type: array, items: {type: string}, description: The outermost subfolders that this folder's own stages do not cover.}
         releases: {type: array, items: {$ref: '#/components/schemas/Release'}, description: Newest first.}
         rollout: {allOf: [{$ref: '#/components/schemas/ReleaseProgress'}], description: 'The running rollout, if the caller may read the reports.'}
         stages: {allOf: [{$ref: '#/components/schemas/ReleaseFolderStages'}], description: 'The folder''s own stages, if it has any.'}
@@ -2305,7 +2311,8 @@ components:
       type: object
       required: [folder, permitted]
       properties:
-        folder: {type: string, description: 'The innermost folder with releases or stages, or the one that the parameter machines selects; empty if there is none.'}
+        extent: {type: string, description: 'A folder around the key in which all keys are covered by the same stages, or by none.'}
+        folder: {type: string, description: 'The folder whose stages cover the key, or else the innermost one with releases, or the one that the parameter machines selects; empty if there is none.'}
         followed: {type: boolean, description: 'With the parameter machines: a machine reports on the key, or on keys below it.'}
         permitted: {type: boolean, description: The caller may publish its releases.}
         staged: {type: boolean, description: The folder has stages of its own.}
