@@ -19,7 +19,8 @@
 //   - TestLibraries requires the public names and parameters of the libraries for Python, Node and Java in each release.
 //   - TestMessages sends the messages that kvorum adds to etcd's, as bytes, to their release and to this source.
 //   - TestChangelog_ExcusesNoBreak rejects a new line under "From VERSION" in the changelog, unless it has an exception, or
-//     testdata/decided.txt gives the reason for which the maintainers have decided the change.
+//     testdata/decided.txt gives the reason for which the maintainers have decided the change. Such an entry needs a wrong
+//     result that the change corrects, or a decision in an issue.
 //
 // To check only some scripts, name them:
 //
