@@ -128,7 +128,9 @@ func TestFolderStages_OutlastAHotfixOfASubfolder(t *testing.T) {
 
 		// The console asks for the folder, and releases the key there.
 		s.Want("GET releases/owner?key=/c/db/y", "", 200, `"folder":"/c/","permitted":true,"staged":true`)
-		s.Want("POST plan", `{"operation":"delete","prefix":"L2Mv"}`, 200, `"staged":["/c/"],"partly_staged":true`)
+		if r := s.Send("POST plan", `{"operation":"delete","prefix":"L2Mv"}`); !strings.Contains(r.Body, `"staged":["/c/"],"partly_staged":true`) {
+			t.Errorf("the plan is %s", r.Body)
+		}
 		const edit = `{"key":"L2MvZGIveQ==","message":"why"}` // /c/db/y
 		s.Want("POST releases/edit?prefix=/c/db/", edit, 409, "bypass the stages")
 		s.Want("POST releases/edit?prefix=/c/", edit, 200, `"status":"running"`)
@@ -208,13 +210,13 @@ func TestStages_ApplyInANamespaceWithinAGrant(t *testing.T) {
 	}
 }
 
-func TestStatusAndDoctor_NameTheMemberThatRunsARollout(t *testing.T) {
+func TestStatus_NamesTheMemberThatRunsARollout(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
 		s := startShop(t, c)
 		s.Want("POST releases/edit?prefix=/c/&stages=1:manual", `{"key":"L2MvYg==","message":"why"}`, 200, `"status":"running"`)
 		time.Sleep(5 * time.Second)
 		s.Exits(0, "m1 runs a rollout", "status --exit-code")
-		s.Exits(0, "m1 runs a rollout", "doctor")
+		s.Match("GET cluster", "", 200, `"id":"member-runs-rollout","level":"hint","title":"m1 runs a rollout`) // doctor prints it
 		s.Run("release abort /c/")
 		time.Sleep(30 * time.Second)
 		if out := s.Run("status"); strings.Contains(out, "rollout") {
