@@ -59,7 +59,7 @@ func TestCheck_PredictsTheStart(t *testing.T) {
 	values := []string{
 		path("missing/file"), path("garbage"), path("garbage/file"), "two words", occupied.Addr().String(), "http://" + occupied.Addr().String(),
 		"https://127.0.0.1:0", "unix://" + path("missing/socket"), "s3://bucket?endpoint=127.0.0.1:1",
-		"jwt,sign-method=RS256,priv-key=" + path("missing/key"), "jwt,sign-method=unknown",
+		"jwt,sign-method=RS256,priv-key=" + path("missing/key"), "jwt,sign-method=unknown,priv-key=key",
 	}
 	provided := []string{"--cert-file=cert", "--key-file=key", "--trusted-ca-file=ca"}
 	peers := []string{"--peer-cert-file=cert", "--peer-key-file=key", "--peer-trusted-ca-file=ca"}
@@ -103,7 +103,8 @@ func TestCheck_PredictsTheStart(t *testing.T) {
 			return false // config check reports that separately
 		}
 		err = tryStart(t, s, nil)
-		if starts++; err != nil {
+		starts++
+		if err != nil {
 			failures++
 		}
 		if (err != nil) != (len(found.Start) > 0) {
@@ -144,7 +145,7 @@ func TestCheck_SaysWhatFailsOnAnyMachine(t *testing.T) {
 	for flags, anywhere := range map[string]bool{
 		"--backup-to=s3://b/p?endpoint=127.0.0.1:1":               true,
 		"--backup-to=b --backup-recipients=ssh-ed25519":           true,
-		"--auth-token=jwt,sign-method=RS256":                      true,
+		"--auth-token=jwt,sign-method=unknown,priv-key=k":         true,
 		"--cipher-suites=unknown":                                 true,
 		"--listen-dns=53":                                         true,
 		"--listen-dns=127.0.0.1:0 --dns-domain=a..b":              true,

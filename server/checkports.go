@@ -70,7 +70,8 @@ func (r rehearsal) ports(ctx context.Context) (errs []error) {
 		case a.lacksCertificate:
 			err = mistake.Anywhere(fmt.Errorf("%s needs a certificate for TLS", a.name))
 		case earlier >= 0 && (!s.ReusePort || a.network != "tcp" || a.flag == dnsFlag):
-			if err = fmt.Errorf("%s is also an address of %s", a.name, all[earlier].flag); a.name == all[earlier].name {
+			err = fmt.Errorf("%s is also an address of %s", a.name, all[earlier].flag)
+			if a.name == all[earlier].name {
 				err = mistake.Anywhere(err)
 			}
 		default:

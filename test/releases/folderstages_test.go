@@ -134,7 +134,8 @@ func TestFolderStages_OutlastAHotfixOfASubfolder(t *testing.T) {
 		const edit = `{"key":"L2MvZGIveQ==","message":"why"}` // /c/db/y
 		s.Want("POST releases/edit?prefix=/c/db/", edit, 409, "bypass the stages")
 		s.Want("POST releases/edit?prefix=/c/", edit, 200, `"status":"running"`)
-		s.Await("GET kv?key=/c/db/y", "revision")
+		s.Await("GET releases?prefix=/c/", `"current":3`)
+		s.Want("GET kv?key=/c/db/y", "", 200, "")
 		time.Sleep(time.Second)
 		s.Run("release rollback /c/")
 		s.Want("GET kv?key=/c/db/y", "", 404, "")

@@ -65,9 +65,6 @@ func NewJWT(o JWTOptions) (*JWT, error) {
 	if t.method == nil || o.Method == "none" {
 		return nil, mistake.Anywhere(fmt.Errorf("%w: %q", errMethod, o.Method))
 	}
-	if o.PrivateKeyFile == "" && o.PublicKeyFile == "" {
-		return nil, mistake.Anywhere(errMissingKey)
-	}
 	private, err := readKey(o.PrivateKeyFile)
 	if err != nil {
 		return nil, err

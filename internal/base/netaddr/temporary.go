@@ -45,7 +45,8 @@ func lastingIn(table, host string) (lasting string, isTemporary bool) {
 		if a.ip, _ = netip.AddrFromSlice(bytes); err != nil || !a.ip.Is6() {
 			continue
 		}
-		if all = append(all, a); a.ip == wanted {
+		all = append(all, a)
+		if a.ip == wanted {
 			own = a
 		}
 	}

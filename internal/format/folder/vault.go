@@ -83,7 +83,8 @@ func (v *Vault) places(u Undo) []string {
 	if len(usual) > 0 && isElsewhere(usual[0]) {
 		all = slices.DeleteFunc(slices.Concat(u.aboveTarget(), usual), isElsewhere)
 	}
-	if all = append(all, usual...); target.Protection > durable.Plain {
+	all = append(all, usual...)
+	if target.Protection > durable.Plain {
 		all = append(all, u.inDirs(v.InMemory)...)
 	}
 	return slices.DeleteFunc(all, func(name string) bool {

@@ -39,6 +39,11 @@ func TestWhatToDo_NamesLinksThatFail(t *testing.T) {
 		t.Errorf("got %+v", v)
 	}
 
+	c.Members[2].LoopbackOnly = true
+	if text := whatToDo(c, now)[0].Text; !strings.Contains(text, "m3 listens only on a loopback address") || strings.Contains(text, "firewall") {
+		t.Errorf("got %s", text)
+	}
+
 	// A member that is down is no problem of the network.
 	c = scene("vvx")
 	c.Members[0].links = link(false)
