@@ -33,8 +33,9 @@ export function useSaving(key, value, revision, isFinal = true) {
 export function usePlanSaving(request, plan) {
   const change = useMemo(() => ({ plan: request, revision: plan?.revision }), [plan]);
   const changed = (request.operation !== 'restore' && plan?.changes.map(c => c.key)) || [];
-  const staged = (changed.length && plan.staged) || [];
-  const suits = (/** @type {Owner} */ { folder }) => staged.length === 1 && staged[0] === folder && !plan.partly_staged;
+  const staged = (changed.length && plan?.staged) || [];
+  const only = staged.length === 1 && !plan?.partly_staged && staged[0];
+  const suits = (/** @type {Owner} */ { folder }) => folder === only;
   return useRelease(changed[0] ?? '', change, { suits, staged });
 }
 
