@@ -10,7 +10,8 @@
 // cut off, requests and watches move to another.
 // While the cluster has no quorum, a call may wait until its context ends.
 //
-// Problems that no call can return, such as a failed heartbeat, are logged to [slog.Default].
+// Problems that no call can return, such as a failed heartbeat, are logged to [slog.Default]. Outages are at most warnings,
+// and denials are errors.
 package client
 
 import (
@@ -28,6 +29,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
 )
 
 // Config is the configuration of etcd's client. Most programs set only Endpoints, TLS, Username and Password.
@@ -125,6 +128,14 @@ func failed(ctx context.Context, operation, name string, err error) error {
 		return nil
 	}
 	return fmt.Errorf("kvorum: %s %q: %w", operation, name, cmp.Or(context.Cause(ctx), rpctypes.Error(err)))
+}
+
+// withGrant adds the command that permits a request to its denial. It returns other errors unchanged.
+func withGrant(err error, permission string, subject grant.Subject) error {
+	if !coord.Is(err, rpctypes.ErrPermissionDenied) {
+		return err
+	}
+	return fmt.Errorf("%w; to permit it: %s", err, grant.Command("kvorum", grant.AnyRole, permission, subject.Arguments("")))
 }
 
 func logAt(level slog.Level) func(format string, args ...any) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
@@ -103,7 +104,7 @@ func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptio
 	}
 	if err := f.awaitValue(ctx); err != nil {
 		f.abandon(ctx)
-		return nil, failed(ctx, "follow", prefix, err)
+		return nil, f.explain(failed(ctx, "follow", prefix, err))
 	}
 	return f, nil
 }
@@ -223,7 +224,7 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 		err := source.Follow(ctx, machine, handler)
 		f.start(err)
 		if ctx.Err() == nil && f.value.Load() != nil {
-			f.failed(err)
+			f.failed(f.explain(err))
 		}
 		if !pause.For(ctx, deniedInterval) {
 			return
@@ -303,9 +304,21 @@ func (f *Folder[T]) failed(err error) {
 	f.warn("cannot follow a folder or report on it; retrying", err)
 }
 
-// warn logs a problem unless it is the same as the last one.
+// explain adds the remedy to the denial of a read.
+func (f *Folder[T]) explain(err error) error {
+	if errors.As(err, new(rejection)) { // it is the program's own error
+		return err
+	}
+	return withGrant(err, grant.Read, grant.Prefix(f.prefix))
+}
+
+// warn logs a problem unless it is the same as the last one. A denial is an error, because it lasts until someone acts.
 func (f *Folder[T]) warn(message string, err error) {
+	level := slog.LevelWarn
+	if coord.Denied(err) {
+		level = slog.LevelError
+	}
 	if f.warned.Swap(err.Error()) != err.Error() {
-		slog.Warn("kvorum: "+message, "folder", f.prefix, "error", err)
+		slog.Log(context.Background(), level, "kvorum: "+message, "folder", f.prefix, "error", err)
 	}
 }

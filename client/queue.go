@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/connect/grant"
 	queues "github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 	"github.com/kvorum/kvorum/internal/recipe/worker"
@@ -66,8 +67,11 @@ type WorkOptions struct {
 func (c *Client) Work(ctx context.Context, queue string, handle func(context.Context, Job) error, o *WorkOptions) error {
 	o = cmp.Or(o, new(WorkOptions))
 	err := queues.CheckName(queue)
-	if o.Concurrency < 0 || o.Concurrency > worker.ConcurrencyMax {
+	switch {
+	case o.Concurrency < 0 || o.Concurrency > worker.ConcurrencyMax:
 		err = fmt.Errorf("the concurrency must be a number from 1 to %d", worker.ConcurrencyMax)
+	case o.TTL != 0 && (o.TTL < time.Second || o.TTL > queues.TTLMax):
+		err = fmt.Errorf("the TTL must be from 1s to %v, not %v", queues.TTLMax, o.TTL)
 	}
 	if err != nil {
 		return failed(ctx, "work on", queue, err)
@@ -90,5 +94,5 @@ func (c *Client) Work(ctx context.Context, queue string, handle func(context.Con
 		err := handle(claimed, Job{ID: j.ID, Attempt: int(j.Attempt), Body: j.Body})
 		return worker.Result{Failure: err, Interrupted: err != nil && ctx.Err() != nil}
 	}
-	return failed(ctx, "work on", queue, w.Run(ctx))
+	return withGrant(failed(ctx, "work on", queue, w.Run(ctx)), grant.ReadWrite, queues.Subject(queue))
 }

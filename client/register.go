@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/registrar"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -52,6 +53,10 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 	defer end()
 	r := &Registration{agent: registrar.Start(c.conn, registrar.Options{
 		Registration: wanted, Logf: logAt(slog.LevelInfo), KeepTrying: true,
+		Rejected: func(err error) {
+			err = withGrant(err, grant.ReadWrite, services.Subject(service))
+			slog.Error("kvorum: the registration was rejected; retrying", "service", service, "id", wanted.ID, "error", err)
+		},
 	})}
 	if err = r.agent.AwaitFirstAttempt(ctx); err == nil {
 		r.stop, err = c.background(func(ctx context.Context) {
@@ -61,7 +66,7 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 	}
 	if err != nil {
 		r.agent.Stop()
-		return nil, failed(ctx, "register", service, err)
+		return nil, withGrant(failed(ctx, "register", service, err), grant.ReadWrite, services.Subject(service))
 	}
 	return r, nil
 }

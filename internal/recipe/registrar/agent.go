@@ -48,6 +48,9 @@ type Options struct {
 
 	// KeepTrying retries a rejected registration unless that was the very first attempt.
 	KeepTrying bool
+
+	// Rejected, if not nil, receives each new rejection that is retried, instead of Logf.
+	Rejected func(error)
 }
 
 // An Agent keeps the store informed about one instance. Checks, the election and two watches each have a
@@ -261,10 +264,14 @@ func (a *Agent) beat(ctx context.Context) {
 		}
 		if line != logged {
 			logged = line
-			if err != nil && !permanent(err) {
-				line += ": " + status.Convert(err).Message()
+			switch {
+			case err == nil:
+				a.Logf("%s", line)
+			case permanent(err):
+				a.logRejection(line, err)
+			default:
+				a.Logf("%s: %s", line, status.Convert(err).Message())
 			}
-			a.Logf("%s", line)
 		}
 	}
 	const unavailable = "the cluster is unavailable; retrying"
@@ -332,6 +339,14 @@ func (a *Agent) beat(ctx context.Context) {
 		case <-a.wake:
 		case <-time.After(interval):
 		}
+	}
+}
+
+func (a *Agent) logRejection(line string, err error) {
+	if a.options.Rejected != nil && !services.InUse(err) {
+		a.options.Rejected(err)
+	} else {
+		a.Logf("%s", line)
 	}
 }
 
@@ -404,7 +419,7 @@ func (a *Agent) complete(ctx context.Context) (services.Registration, bool) {
 		case ctx.Err() != nil:
 			return r, false
 		case permanent(err):
-			a.Logf("the registration was rejected; retrying: %v", err)
+			a.logRejection("the registration was rejected; retrying: "+err.Error(), err)
 			pause.For(ctx, r.TTL)
 		case causes.Add(err):
 			a.Logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
