@@ -1,6 +1,7 @@
 'use strict';
 
 const { util } = require('./builtins.js');
+const { UnfinishedError } = require('./errors.js');
 
 /**
  * Returns a function that calls a callback of the application, and resolves when its work is done. It refuses a generator, whose
@@ -13,7 +14,7 @@ const { util } = require('./builtins.js');
  */
 function awaited(name, callback) {
   if (typeof callback !== 'function') throw new TypeError(`${name} must be a function; pass it without calling it`);
-  const refusal = () => new TypeError(`${name} must not be or return a generator, which would never run; use an async function`);
+  const refusal = () => new UnfinishedError(`${name} must not be or return a generator, which would never run; use an async function`);
   if (util.types.isGeneratorFunction(/** @type {unknown} */ (callback))) throw refusal();
   return async (...args) => {
     const result = await callback(...args);

@@ -42,6 +42,9 @@ class ClosedError extends Error {
   }
 }
 
+/** A callback returns work that the client cannot run. */
+class UnfinishedError extends TypeError {}
+
 /** The failure of a health check that has returned false. */
 class Unhealthy extends Error {
   constructor() {
@@ -97,4 +100,4 @@ async function failureOf(action) {
   }
 }
 
-module.exports = { BusyError, ClosedError, ConflictError, Failure, KvorumError, LostError, RejectedError, UnavailableError, Unhealthy, describe, failureOf };
+module.exports = { BusyError, ClosedError, ConflictError, Failure, KvorumError, LostError, RejectedError, UnavailableError, UnfinishedError, Unhealthy, describe, failureOf };

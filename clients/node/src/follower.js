@@ -6,7 +6,7 @@
 /** @import { Transport } from './transport.js' */
 const { crypto } = require('./builtins.js');
 const { Cache } = require('./cache.js');
-const { RejectedError, Unhealthy, failureOf } = require('./errors.js');
+const { RejectedError, UnfinishedError, Unhealthy, failureOf } = require('./errors.js');
 const { Participant } = require('./process.js');
 const { BRIEF_RETRY, WAIT } = require('./timing.js');
 
@@ -40,7 +40,7 @@ class Follower {
 
   #started = false;
   #configured = false; // some content has been applied
-  #refused = false; // before that, the server has rejected the arguments
+  /** @type {Error | undefined} */ #refusal; // before that, the arguments have turned out to be invalid
   /** @type {Content | undefined} */ #base; // the last content that was applied, and was not a candidate
   /** @type {Content | undefined} */ #seen; // the content that the next poll reports on
   #inUse = false; // of that content
@@ -77,7 +77,7 @@ class Follower {
       };
       this.#onRefused = reject;
       closing.addEventListener('abort', () => reject(closing.reason));
-      const options = { last: () => this.#withdraw(), isAbandoned: () => this.#refused };
+      const options = { last: () => this.#withdraw(), isAbandoned: () => this.#refusal !== undefined };
       this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), options);
     });
   }
@@ -119,14 +119,21 @@ class Follower {
       return response.status === 204 && this.#seen ? this.#seen : JSON.parse(response.text);
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
-      if (error.status === 400 && !this.#configured) {
-        this.#refused = true;
-        this.#onRefused(error);
-      }
+      if (error.status === 400) this.#refuse(error);
       if (error.status !== 409 || !this.#base) throw error;
       this.#tasks.warn(`keeping the configuration: ${error.message}`); // the store has lost the folder
       return this.#base;
     }
+  }
+
+  /**
+   * If start still waits, rejects it, and ends the task.
+   * @param {Error} error
+   */
+  #refuse(error) {
+    if (this.#configured) return;
+    this.#refusal = error;
+    this.#onRefused(error);
   }
 
   /** @param {Content} content */
@@ -141,6 +148,7 @@ class Follower {
       this.#failure = {};
       const failure = await failureOf(() => this.#use(content));
       if (failure) {
+        if (failure.error instanceof UnfinishedError) this.#refuse(failure.error);
         this.#fail('failed', failure);
         await this.#revert();
         return;
@@ -215,6 +223,7 @@ class Follower {
   }
 
   async #withdraw() {
+    if (this.#refusal instanceof RejectedError) return; // there is no report
     const report = this.#interrupted ? this.#reported : this.#report();
     try {
       await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true }, { headers: this.#participant.headers() });

@@ -9,7 +9,7 @@ const { CLOSE, now, pause } = require('./timing.js');
  * @typedef {object} TaskOptions
  * @property {number} [interval] the least time between the starts of two steps
  * @property {() => unknown} [last] only a task with a last step keeps the process running, and delays close()
- * @property {() => boolean} [isAbandoned] ends the task after a step, without its last one
+ * @property {() => boolean} [isAbandoned] ends the task after a step, as close() would
  */
 
 /** The client's background work. */
@@ -73,7 +73,7 @@ class Tasks {
     while (!this.closing.aborted) {
       const began = now();
       const failure = await failureOf(step);
-      if (isAbandoned?.()) return;
+      if (isAbandoned?.()) break;
       if (failure && failure.text !== logged && !this.closing.aborted) this.logFailure(name, failure.error);
       logged = failure?.text;
       await pause(began + (failure ? 1 : interval) - now(), { signal: this.closing, ref: last !== undefined });

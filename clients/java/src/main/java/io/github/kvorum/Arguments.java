@@ -22,6 +22,7 @@ final class Arguments {
     private static final Pattern VISIBLE = Pattern.compile("[^\\p{IsWhite_Space}\\p{Cc}]");
     private static final Pattern ADDRESS = Pattern.compile("(?:\\[([^\\[\\]]+)]|([^:\\[\\]]+)):(\\d+)");
     private static final Pattern IPV4 = Pattern.compile("((25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)(\\.(?!$)|$)){4}");
+    private static final Pattern IPV6 = Pattern.compile("(\\p{XDigit}{0,4}:){2,8}(\\p{XDigit}{0,4}|" + IPV4 + ")"); // loosely
     private static final String RELEASES = "/kvorum/releases/";
 
     private Arguments() {}
@@ -102,7 +103,7 @@ final class Arguments {
     private static InetAddress parseIp(String text) {
         try {
             if (IPV4.matcher(text).matches()) return InetAddress.getByName(text);
-            return text.contains(":") && !text.contains("%") ? InetAddress.getByName("[" + text + "]") : null;
+            return IPV6.matcher(text).matches() ? InetAddress.getByName("[" + text + "]") : null;
         } catch (UnknownHostException e) {
             return null;
         }

@@ -100,9 +100,9 @@ final class Tasks {
         LOG.log(failure instanceof RejectedException ? Level.ERROR : Level.WARNING, subject + ": " + failure);
     }
 
-    /** Logs the failure of a callback, with its stack trace. */
+    /** Logs the failure of a callback, with its stack trace if it has one. */
     static void warn(String subject, Throwable failure) {
-        LOG.log(Level.WARNING, subject + ": " + describe(failure), failure);
+        LOG.log(Level.WARNING, subject + ": " + describe(failure), failure.getStackTrace().length > 0 ? failure : null);
     }
 
     static void warn(String message) {
