@@ -112,6 +112,7 @@ lint: .ci/lint/node_modules ## linters and type checkers for the web console, th
 	.ci/lint/node_modules/.bin/eslint --config .ci/lint/eslint.config.js --max-warnings 0 --no-error-on-unmatched-pattern clients console examples test/browser test/clients .ci/lint
 	node --no-warnings .ci/lint/types.js
 	.ci/lint/node_modules/.bin/tsc --project .ci/lint/tsconfig.clients.json
+	.ci/lint/node_modules/.bin/tsc --project .ci/lint/node
 	@command -v ruff >/dev/null && command -v mypy >/dev/null || { \
 		echo "ruff and mypy are not installed. With conda-forge:"; \
 		echo "  micromamba create -y -p bin/python -c conda-forge mypy ruff"; exit 1; }

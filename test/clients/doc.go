@@ -1,3 +1,5 @@
-// Package clients is the conformance test of the clients for Python, Node and Java. It builds their packages, installs them
-// outside the checkout, and runs two programs in each language: the example greeter, and a probe from testdata.
+// Package clients is the conformance test of the clients for Python, Node, Java and Go. It builds the packages of the first three,
+// and installs them outside the checkout. In each of those languages, the example greeter goes through faults and planned work, and a
+// probe from testdata checks the client's own methods and threads. In all four, a driver makes the calls of a table of rules and of
+// natural mistakes.
 package clients

@@ -74,7 +74,8 @@ func (s *greeters) phase(name string) { s.t.Logf("%3.0f s: %s", time.Since(s.beg
 func (s *greeters) start(proxyURL string) {
 	for _, g := range s.all {
 		cmd := g.command(s.dir, g.greeter, g.http.Addr(), proxyURL)
-		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+s.CAFile, "NODE_EXTRA_CA_CERTS="+s.CAFile)
+		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+s.CAFile, "NODE_EXTRA_CA_CERTS="+s.CAFile,
+			"JDK_JAVA_OPTIONS=-Djavax.net.ssl.trustStore="+trustStore+" -Djavax.net.ssl.trustStorePassword=public")
 		cmd.Stdout = s.journal.file
 		g.child = launch.Start(s.t, cmd)
 	}

@@ -43,7 +43,7 @@ func install(t *testing.T) installation {
 	in := installation(dir)
 	run(t, dir, "python3", "-m", "pip", "install", "--no-index", "--find-links", ".", "--target", "site-packages", "kvorum=="+version)
 	run(t, dir, "npm", "install", "--offline", "--no-audit", "--prefix", ".", "--cache", "npm-cache", "./node-kvorum-"+version+".tgz")
-	run(t, dir, "javac", "-J"+quickStart, "-cp", in.jar(), "-d", "classes", "Greeter.java", "Probe.java", "JsonEcho.java")
+	run(t, dir, "javac", "-J"+quickStart, "-cp", in.jar(), "-d", "classes", "Greeter.java", "Probe.java", "Driver.java", "JsonEcho.java")
 	return in
 }
 
@@ -52,10 +52,7 @@ func (in installation) jar() string             { return in.path("kvorum-" + ver
 
 // java returns the beginning of a command line. On two processors, Java 17 would not use the common pool for asynchronous results.
 func (in installation) java() []string {
-	return []string{
-		"java", quickStart, "-cp", in.jar() + ":" + in.path("classes"), "-Djava.util.concurrent.ForkJoinPool.common.parallelism=3",
-		"-Djavax.net.ssl.trustStore=" + trustStore, "-Djavax.net.ssl.trustStorePassword=public",
-	}
+	return []string{"java", quickStart, "-cp", in.jar() + ":" + in.path("classes"), "-Djava.util.concurrent.ForkJoinPool.common.parallelism=3"}
 }
 
 // A language is how to run the programs of one client, and how they differ from the others.
@@ -63,7 +60,9 @@ type language struct {
 	name           string
 	runtime        []string
 	variables      []string
-	greeter, probe string
+	greeter, probe string // Go has neither, because package world puts its client through the faults
+	driver         string
+	program        string // the name by which the driver's process describes itself
 
 	exitCode  int    // after SIGTERM
 	errorType string // the type of the exception with which both programs report a failure without a text
@@ -74,11 +73,27 @@ func (in installation) languages() []language {
 		{
 			name: "python", runtime: []string{"python3"}, variables: []string{"PYTHONPATH=" + in.path("site-packages")},
 			greeter: in.path("greeter.py"), probe: in.path("probe.py"), errorType: "ValueError",
+			driver: in.path("driver.py"), program: "driver.py",
 		},
-		{name: "node", runtime: []string{"node"}, greeter: in.path("greeter.mjs"), probe: in.path("probe.mjs"), errorType: "RangeError"},
-		{name: "java", runtime: in.java(), greeter: "Greeter", probe: "Probe", exitCode: 143, errorType: "IllegalArgumentException"},
+		{
+			name: "node", runtime: []string{"node"}, greeter: in.path("greeter.mjs"), probe: in.path("probe.mjs"), errorType: "RangeError",
+			driver: in.path("driver.mjs"), program: "driver.mjs",
+		},
+		{
+			name: "java", runtime: in.java(), greeter: "Greeter", probe: "Probe", exitCode: 143, errorType: "IllegalArgumentException",
+			driver: "Driver", program: "Driver",
+		},
 	}
 }
+
+// withGo adds package client to the libraries.
+func withGo(t *testing.T, libraries []language) []language {
+	self, err := os.Executable()
+	cluster.Must(t, err)
+	return append(libraries, language{name: "go", runtime: []string{self}, driver: driveArgument, program: filepath.Base(self)})
+}
+
+func (l language) String() string { return l.name }
 
 // command returns a command that runs a program as the application's user.
 func (l language) command(dir string, args ...string) *exec.Cmd {

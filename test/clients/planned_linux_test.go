@@ -5,8 +5,6 @@ package clients
 import (
 	"crypto/tls"
 	"fmt"
-	"io"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -234,30 +232,4 @@ func (s *greeters) cutOver() {
 		m.Kill()
 	}
 	forward(s.t, source[0].Addr, standby.Addr)
-}
-
-// forward relays the TCP connections to one address to another, until the test ends.
-func forward(t *testing.T, from, to string) {
-	listener, err := net.Listen("tcp", from)
-	cluster.Must(t, err)
-	t.Cleanup(func() { listener.Close() })
-	pipe := func(dst, src net.Conn) {
-		_, _ = io.Copy(dst, src) // either side may end the connection
-		dst.Close()
-	}
-	go func() {
-		for {
-			in, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			out, err := net.Dial("tcp", to)
-			if err != nil {
-				in.Close()
-				continue
-			}
-			go pipe(in, out)
-			go pipe(out, in)
-		}
-	}()
 }

@@ -1,0 +1,189 @@
+//go:build process
+
+package clients
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/client"
+)
+
+// driveArgument makes the test binary the driver of package client, which saves building another program.
+const driveArgument = "drive"
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 4 && os.Args[1] == driveArgument {
+		drive(os.Args[2], os.Args[3])
+		return
+	}
+	m.Run()
+}
+
+var errConflict = errors.New("the comparison has failed")
+
+// A goDriver implements the commands of a driver as a Go program would.
+type goDriver struct {
+	*client.Client
+	held sync.Map // the context of each lock or job, by the name of the lock or queue
+}
+
+func drive(endpoint, user string) {
+	log.SetFlags(0)
+	cfg := client.Config{Endpoints: []string{endpoint}}
+	cfg.Username, cfg.Password, _ = strings.Cut(user, ":")
+	c, err := client.New(cfg)
+	if err != nil {
+		log.Fatal(err)
+	}
+	d := &goDriver{Client: c}
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		words := strings.Split(lines.Text(), " ")
+		for i, word := range words {
+			words[i], _ = url.PathUnescape(word) // the test has escaped it
+		}
+		go func() {
+			if result, err := d.run(context.Background(), words[1], words[2:]); err != nil {
+				fmt.Printf("#%s %s %q\n", words[0], kindOf(err), err)
+			} else {
+				fmt.Printf("#%s ok %v\n", words[0], result)
+			}
+		}()
+	}
+}
+
+// kindOf cannot tell an invalid argument from a rejection, because the package has no types for them.
+func kindOf(err error) string {
+	switch {
+	case errors.Is(err, client.ErrLocked), errors.Is(err, context.DeadlineExceeded):
+		return "busy"
+	case errors.Is(err, errConflict):
+		return "conflict"
+	case errors.Is(err, client.ErrClosed):
+		return "closed"
+	case errors.Is(err, client.ErrLost):
+		return "lost"
+	}
+	return "invalid"
+}
+
+func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, error) {
+	switch verb {
+	case "follow":
+		return nil, d.follow(ctx, args[0], args[1], args[4:])
+	case "register":
+		_, err := d.Register(ctx, args[0], client.Instance{ID: args[1], Addr: args[2], Tags: args[3:]}, nil)
+		return nil, err
+	case "resolve":
+		return d.Resolve(ctx, args[0])
+	case "work":
+		return nil, d.work(ctx, args[0], seconds(args[1]))
+	case "lock":
+		return nil, d.lock(ctx, args[0], seconds(args[1]), args[2], args[3])
+	case "check":
+		held, _ := d.held.Load(args[0])
+		return nil, context.Cause(held.(context.Context))
+	case "entry":
+		r, err := d.Get(ctx, args[0])
+		if err != nil || len(r.Kvs) == 0 {
+			return "none", err
+		}
+		return fmt.Sprintf("%s %d", r.Kvs[0].Value, r.Kvs[0].ModRevision), nil
+	case "put":
+		return d.swap(ctx, args[2], clientv3.OpPut(args[0], args[1]))
+	case "delete":
+		return d.swap(ctx, args[1], clientv3.OpDelete(args[0]))
+	case "close":
+		return nil, d.Close()
+	}
+	panic("unknown command " + verb)
+}
+
+func seconds(text string) time.Duration {
+	d, _ := time.ParseDuration(text + "s") // an empty text is 0
+	return d
+}
+
+func (d *goDriver) follow(ctx context.Context, folder, machine string, tags []string) error {
+	var inUse string
+	_, err := client.Follow(ctx, d.Client, folder, &client.FollowOptions[map[string]string]{
+		Machine: machine, Tags: tags,
+		Apply: func(keys map[string]string) error {
+			if keys["value"] == "rejected" {
+				return errors.New("the value is rejected")
+			}
+			inUse = keys["value"]
+			fmt.Println("applied", folder, inUse)
+			return nil
+		},
+		Health: func(context.Context) error {
+			if inUse == "sick" {
+				return errors.New(returnedFalse)
+			}
+			return nil
+		},
+	})
+	return err
+}
+
+// work returns only with the end of the worker.
+func (d *goDriver) work(ctx context.Context, queue string, ttl time.Duration) error {
+	handle := func(ctx context.Context, j client.Job) error {
+		d.held.Store(queue, ctx)
+		fmt.Println("ran", queue, string(j.Body), j.ID, j.Attempt)
+		switch string(j.Body) {
+		case "hold":
+			select {}
+		case "fail":
+			return errors.New("the job fails")
+		}
+		return nil
+	}
+	return d.Work(ctx, queue, handle, &client.WorkOptions{TTL: ttl})
+}
+
+func (d *goDriver) lock(ctx context.Context, name string, ttl time.Duration, wait, style string) error {
+	if limit := seconds(wait); limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	l, err := d.Lock(ctx, name, &client.LockOptions{TTL: ttl, NoWait: wait == "0"})
+	if err != nil {
+		return err
+	}
+	if style == "hold" {
+		d.held.Store(name, l.Context())
+		fmt.Println("holding", name)
+		select {}
+	}
+	_, err = d.Txn(l.Context()).If(l.Fence()).Then(clientv3.OpPut("/"+name, "fenced")).Commit()
+	return errors.Join(err, l.Unlock())
+}
+
+func (d *goDriver) swap(ctx context.Context, revision string, write clientv3.Op) (int64, error) {
+	n, err := strconv.ParseInt(revision, 10, 64)
+	if err != nil {
+		return 0, err
+	}
+	r, err := d.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(string(write.KeyBytes())), "=", n)).Then(write).Commit()
+	if err != nil {
+		return 0, err
+	}
+	if !r.Succeeded {
+		return 0, errConflict
+	}
+	return r.Header.Revision, nil
+}

@@ -1,0 +1,181 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.github.kvorum.BusyException;
+import io.github.kvorum.ClosedException;
+import io.github.kvorum.ConflictException;
+import io.github.kvorum.Folder;
+import io.github.kvorum.Kvorum;
+import io.github.kvorum.LostException;
+import io.github.kvorum.RejectedException;
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.net.URLDecoder;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** The driver of ../drivers_linux_test.go: java Driver URL USER */
+final class Driver {
+    private static final String OWN_THREAD = "driver";
+    private static final Map<String, Runnable> CHECKS = new ConcurrentHashMap<>();
+    private static Set<Thread> initialThreads;
+    private static Kvorum client;
+
+    public static void main(String[] args) throws Exception {
+        System.setProperty("java.util.logging.SimpleFormatter.format", "%4$s %5$s%6$s%n");
+        initialThreads = Thread.getAllStackTraces().keySet();
+        client = new Kvorum(args[0], args[1]);
+        new BufferedReader(new InputStreamReader(System.in, UTF_8)).lines().forEach(line -> {
+            var words = Arrays.stream(line.split(" ", -1)).map(word -> URLDecoder.decode(word, UTF_8)).toList();
+            new Thread(() -> say("#" + words.get(0) + " " + outcome(words.get(1), words.subList(2, words.size()))), OWN_THREAD).start();
+        });
+    }
+
+    private static void say(String line) {
+        System.out.print(line + "\n");
+    }
+
+    private static String outcome(String verb, List<String> args) {
+        try {
+            return "ok " + run(verb, args);
+        } catch (Exception e) {
+            return kindOf(e) + " " + e.toString().replace('\n', ' ');
+        }
+    }
+
+    private static String kindOf(Exception e) {
+        if (e instanceof BusyException) return "busy";
+        if (e instanceof ConflictException) return "conflict";
+        if (e instanceof RejectedException || e.getCause() instanceof RejectedException) return "rejected";
+        if (e instanceof ClosedException) return "closed";
+        if (e instanceof LostException) return "lost";
+        return e instanceof IllegalArgumentException || e instanceof NullPointerException ? "invalid" : "other";
+    }
+
+    private static Object run(String verb, List<String> args) throws Exception {
+        switch (verb) {
+            case "follow" -> new Configuration(args.get(0)).follow(args.get(1), args.get(2), args.get(3), args.subList(4, args.size()));
+            case "register" -> client.register(args.get(0), args.get(1), args.get(2), args.subList(3, args.size()));
+            case "resolve" -> client.resolve(args.get(0));
+            case "work" -> work(args.get(0), duration(args.get(1)), args.get(2));
+            case "lock" -> lock(args.get(0), duration(args.get(1)), args.get(2), args.get(3));
+            case "check" -> CHECKS.get(args.get(0)).run();
+            case "entry" -> {
+                return client.entry(args.get(0)).map(entry -> entry.value() + " " + entry.revision()).orElse("none");
+            }
+            case "put" -> {
+                var fence = args.size() > 3 ? Map.of("fence", args.get(3)) : Map.<String, String>of();
+                return client.putIf(args.get(0), args.get(1), Long.parseLong(args.get(2)), fence);
+            }
+            case "delete" -> client.deleteIf(args.get(0), Long.parseLong(args.get(1)));
+            case "close" -> close();
+            default -> throw new UnsupportedOperationException(verb);
+        }
+        return "";
+    }
+
+    private static Duration duration(String seconds) {
+        return Duration.ofMillis(Math.round(1000 * Double.parseDouble(seconds)));
+    }
+
+    private static boolean isMeant(String value, String word) {
+        return value.equals(word) || value.equals(word + "-" + ProcessHandle.current().pid());
+    }
+
+    private static <T> CompletableFuture<T> late(Callable<T> body) {
+        var future = new CompletableFuture<T>();
+        new Thread(() -> {
+            try {
+                Thread.sleep(200);
+                future.complete(body.call());
+            } catch (Exception e) {
+                future.completeExceptionally(e);
+            }
+        }, OWN_THREAD).start();
+        return future;
+    }
+
+    private static final class Configuration {
+        private final String folder;
+        private volatile String inUse;
+
+        Configuration(String folder) {
+            this.folder = folder;
+        }
+
+        /** Each form of a health check has a call of its own, so that the compiler selects the overload. */
+        void follow(String machine, String applyStyle, String healthStyle, List<String> tags) throws InterruptedException {
+            var cache = Path.of("%.100s".formatted(folder.replaceAll("[^a-z0-9-]", "_")));
+            Kvorum.Apply apply = switch (applyStyle) {
+                case "plain" -> this::apply;
+                case "future" -> Kvorum.Apply.awaiting(keys -> late(() -> apply(keys)));
+                default -> null;
+            };
+            switch (healthStyle) {
+                case "plain" -> client.follow(folder, machine, cache, tags, apply, () -> inUse.equals("zero") ? 0 : isHealthy());
+                case "reference" -> client.follow(folder, machine, cache, apply, this::isHealthy);
+                case "future" -> client.follow(folder, machine, cache, apply, () -> late(this::isHealthy));
+                default -> client.follow(folder, machine, cache, apply, (Kvorum.Action) null);
+            }
+        }
+
+        private Void apply(Folder keys) {
+            if (isMeant(keys.get("value"), "rejected")) throw new IllegalStateException("the value is rejected");
+            inUse = keys.get("value");
+            say("applied " + folder + " " + inUse);
+            return null;
+        }
+
+        private boolean isHealthy() {
+            return !isMeant(inUse, "sick");
+        }
+    }
+
+    private static void work(String queue, Duration ttl, String style) {
+        switch (style) {
+            case "plain" -> client.work(queue, ttl, (job, check) -> handle(queue, job, check));
+            case "future" -> client.workAsync(queue, ttl, (job, check) -> late(() -> handle(queue, job, check)));
+            default -> client.work(queue, null);
+        }
+    }
+
+    private static Void handle(String queue, String job, Kvorum.Claim check) throws InterruptedException {
+        CHECKS.put(queue, check);
+        say("ran " + queue + " " + job + " " + check.id() + " " + check.attempt());
+        if (job.equals("hold")) Thread.sleep(Long.MAX_VALUE);
+        if (job.equals("fail")) throw new IllegalStateException("the job fails");
+        return null;
+    }
+
+    private static void lock(String name, Duration ttl, String wait, String style) throws Exception {
+        var options = new Kvorum.LockOptions().ttl(ttl);
+        client.lock(name, wait.isEmpty() ? options : options.maxWait(duration(wait)), switch (style) {
+            case "plain" -> (fence, check) -> putFenced(name, fence);
+            case "future" -> Kvorum.Work.awaiting((fence, check) -> late(() -> putFenced(name, fence)));
+            case "hold" -> (fence, check) -> {
+                CHECKS.put(name, check);
+                say("holding " + name);
+                Thread.sleep(Long.MAX_VALUE);
+            };
+            default -> null;
+        });
+    }
+
+    private static long putFenced(String name, String fence) throws Exception {
+        return client.put("/" + name, "fenced", Map.of("fence", fence));
+    }
+
+    private static void close() {
+        client.close();
+        var remaining = Thread.getAllStackTraces().keySet().stream()
+            .filter(thread -> !initialThreads.contains(thread) && !thread.getName().equals(OWN_THREAD))
+            .toList();
+        if (!remaining.isEmpty()) throw new IllegalStateException("these threads remain: " + remaining);
+    }
+}

@@ -1,0 +1,104 @@
+// The driver of ../drivers_linux_test.go: node driver.mjs URL USER
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { BusyError, Client, ClosedError, ConflictError, LostError, RejectedError } from 'kvorum';
+
+const client = new Client(process.argv[2], process.argv[3], {
+  logger: { warn: message => console.log(`WARNING ${message}`), error: message => console.log(`ERROR ${message}`) },
+});
+/** @type {Record<string, () => void>} */ const checks = {};
+const kinds = Object.entries({
+  busy: [BusyError],
+  conflict: [ConflictError],
+  rejected: [RejectedError],
+  closed: [ClosedError],
+  lost: [LostError],
+  invalid: [TypeError, RangeError],
+});
+const forever = new Promise(() => {});
+
+/**
+ * @param {string} style
+ * @param {(...args: any[]) => unknown} body
+ * @returns {any}
+ */
+function styled(style, body) {
+  /** @param {unknown[]} args */
+  async function late(...args) {
+    await sleep(200);
+    return body(...args);
+  }
+  /** @param {unknown[]} args */
+  function* generator(...args) {
+    yield body(...args);
+  }
+  /** @type {Record<string, ((...args: unknown[]) => unknown) | null>} */
+  const styles = {
+    plain: body,
+    hold: body,
+    async: late,
+    unawaited: (...args) => late(...args),
+    future: (...args) => ({ then: (/** @type {any} */ resolve, /** @type {any} */ reject) => void late(...args).then(resolve, reject) }),
+    generator,
+    async *'async-generator'(...args) {
+      yield body(...args);
+    },
+    'returns-generator': (...args) => generator(...args),
+    null: null,
+  };
+  return styles[style];
+}
+
+/** @type {(value: string, word: string) => boolean} */
+const isMeant = (value, word) => value === word || value === `${word}-${process.pid}`;
+
+/** @type {Record<string, (...args: string[]) => unknown>} */
+const commands = {
+  follow(folder, machine, applyStyle, healthStyle, ...tags) {
+    let inUse = '';
+    const apply = styled(applyStyle, ({ value }) => {
+      if (isMeant(value, 'rejected')) throw new Error('the value is rejected');
+      inUse = value;
+      console.log(`applied ${folder} ${value}`);
+    });
+    const health = styled(healthStyle, () => (inUse === 'zero' ? 0 : !isMeant(inUse, 'sick')));
+    return client.follow(folder, machine, folder.replaceAll('/', '_').slice(0, 100), apply, health, { tags });
+  },
+  register: (service, instance, addr, ...tags) => client.register(service, instance, addr, { tags }),
+  'register-string': (service, instance, addr, /** @type {any} */ tags) => client.register(service, instance, addr, { tags }),
+  resolve: service => client.resolve(service),
+  work(queue, ttl, style) {
+    const handle = styled(style, (/** @type {string} */ job, /** @type {import('kvorum').Claim} */ check) => {
+      checks[queue] = check;
+      console.log(`ran ${queue} ${job} ${check.id} ${check.attempt}`);
+      if (job === 'fail') throw new Error('the job fails');
+      if (job === 'hold') return forever;
+    });
+    client.work(queue, handle, { ttl: Number(ttl) });
+  },
+  lock(name, ttl, wait, style) {
+    const action = styled(style, async (fence, check) => {
+      checks[name] = check;
+      await client.put(`/${name}`, 'fenced', { fence });
+      if (style !== 'hold') return;
+      console.log(`holding ${name}`);
+      await forever;
+    });
+    return client.lock(name, action, { ttl: Number(ttl), wait: wait ? Number(wait) : undefined });
+  },
+  check: name => checks[name](),
+  entry: key => client.entry(key).then(found => (found ? `${found.value} ${found.revision}` : 'none')),
+  put: (key, value, revision, fence) => client.put(key, value, { ifRevision: revision ? Number(revision) : undefined, fence }),
+  delete: (key, revision) => client.delete(key, { ifRevision: Number(revision) }),
+  close: () => client.close(),
+};
+
+createInterface({ input: process.stdin }).on('line', async line => {
+  const [serial, verb, ...args] = line.split(' ').map(decodeURIComponent);
+  try {
+    console.log(`#${serial} ok ${await commands[verb](...args)}`);
+  } catch (error) {
+    const known = kinds.find(([, types]) => types.some(type => error instanceof type));
+    console.log(`#${serial} ${known?.[0] ?? 'other'} ${JSON.stringify(error.message)}`);
+  }
+});

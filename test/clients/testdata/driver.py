@@ -1,0 +1,132 @@
+"""The driver of ../drivers_linux_test.go: driver.py URL USER"""
+
+import asyncio
+import logging
+import os
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from urllib.parse import unquote
+
+import kvorum
+
+logging.basicConfig(format="%(levelname)s %(message)s")
+client = kvorum.Client(sys.argv[1], sys.argv[2] or None)
+checks: dict[str, Callable[[], None]] = {}
+KINDS = {
+    kvorum.BusyError: "busy",
+    kvorum.ConflictError: "conflict",
+    kvorum.RejectedError: "rejected",
+    kvorum.ClosedError: "closed",
+    kvorum.LostError: "lost",
+    ValueError: "invalid",
+    TypeError: "invalid",
+}
+
+
+def say(line: str) -> None:
+    os.write(1, f"{line}\n".encode())
+
+
+def styled(style: str, body: Callable[..., object]) -> Any:
+    def late(*args: object) -> object:
+        time.sleep(0.2)
+        return body(*args)
+
+    async def coroutine(*args: object) -> object:
+        await asyncio.sleep(0.2)
+        return body(*args)
+
+    def generator(*args: object) -> Iterator[object]:
+        yield body(*args)
+
+    async def async_generator(*args: object) -> AsyncIterator[object]:
+        yield body(*args)
+
+    return {
+        "plain": body,
+        "async": coroutine,
+        "unawaited": lambda *args: coroutine(*args),
+        "future": lambda *args: ThreadPoolExecutor().submit(late, *args),
+        "generator": generator,
+        "async-generator": async_generator,
+        "returns-generator": lambda *args: generator(*args),
+        "null": None,
+    }[style]
+
+
+def is_meant(value: str, word: str) -> bool:
+    return value in (word, f"{word}-{os.getpid()}")
+
+
+def follow(folder: str, machine: str, apply_style: str, health_style: str, *tags: str) -> None:
+    in_use = ""
+
+    def apply(keys: dict[str, str]) -> None:
+        nonlocal in_use
+        if is_meant(keys["value"], "rejected"):
+            raise RuntimeError("the value is rejected")
+        in_use = keys["value"]
+        say(f"applied {folder} {in_use}")
+
+    health = styled(health_style, lambda: 0 if in_use == "zero" else not is_meant(in_use, "sick"))
+    client.follow(folder, machine, folder.replace("/", "_")[:100], styled(apply_style, apply), health, tags=tags)
+
+
+def work(queue: str, ttl: str, style: str) -> None:
+    def handle(job: bytes, check: Any) -> None:
+        checks[queue] = check
+        say(f"ran {queue} {job.decode()} {check.id} {check.attempt}")
+        if job == b"hold":
+            threading.Event().wait()
+        if job == b"fail":
+            raise RuntimeError("the job fails")
+
+    client.work(queue, styled(style, handle), ttl=number(ttl))
+
+
+def lock(name: str, ttl: str, wait: str, style: str) -> None:
+    with client.lock(name, ttl=number(ttl), wait=float(wait) if wait else None) as (fence, checks[name]):
+        client.put("/" + name, "fenced", fence=fence)
+        if style == "hold":
+            say("holding " + name)
+            threading.Event().wait()
+
+
+def number(text: str) -> Any:
+    return int(text) if text.isdigit() else float(text)
+
+
+def entry(key: str) -> str:
+    found = client.entry(key)
+    return f"{found.value.decode()} {found.revision}" if found else "none"
+
+
+COMMANDS: dict[str, Callable[..., object]] = {
+    "follow": follow,
+    "register": lambda service, instance, addr, *tags: client.register(service, instance, addr, tags=tags),
+    "register-string": lambda service, instance, addr, tag: client.register(service, instance, addr, tags=tag),
+    "resolve": client.resolve,
+    "work": work,
+    "lock": lock,
+    "check": lambda name: checks[name](),
+    "entry": entry,
+    "put": lambda key, value, revision, fence=None: client.put(key, value, if_revision=int(revision), fence=fence),
+    "delete": lambda key, revision: client.delete(key, if_revision=int(revision)),
+    "close": client.close,
+}
+
+
+def run(serial: str, verb: str, *args: str) -> None:
+    try:
+        say(f"#{serial} ok {COMMANDS[verb](*args)}")
+    except Exception as error:
+        kind = next((name for base, name in KINDS.items() if isinstance(error, base)), "other")
+        say(f"#{serial} {kind} {str(error)!a}")
+
+
+for command in sys.stdin:
+    threading.Thread(target=run, args=[unquote(word) for word in command.rstrip("\n").split(" ")], daemon=True).start()
