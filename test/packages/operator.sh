@@ -106,10 +106,10 @@ systemctl restart shop
 
 step "the agents stop before a local member"
 listed
-systemctl stop kvorum kvorum-sync@shop shop
-for agent in kvorum-sync@shop kvorum-register@shop; do
-	[ "$(systemctl show -P After $agent | tr ' ' '\n' | grep -cx kvorum.service)" = 1 ]
-done
+# A shutdown stops them in one transaction, as this target does.
+units="kvorum.service kvorum-sync@shop.service shop.service"
+printf '%s\n' '[Unit]' "Conflicts=$units" "After=$units" >/run/systemd/system/stopped.target
+systemctl start stopped.target
 systemctl start kvorum
 never grep ' current \| silent ' <(kvorum machines)
 never grep 'passing\|silent' <(kvorum services shop 2>&1)
