@@ -100,11 +100,8 @@ export function Cluster({ route, cluster }) {
             </tr>
           </thead>
           <tbody>
-            {members.map((m, i) => (
-              <tr
-                key={m.id}
-                class={`${!works(m) ? 'down' : m.voter ? 'up' : 'learner'} ${i === needed - 1 ? 'needed' : ''}`}
-              >
+            {members.map(m => (
+              <tr key={m.id} class={!works(m) ? 'down' : m.voter ? 'up' : 'learner'}>
                 <td>
                   <b>{m.name}</b>
                   <small class="mono">{hostOf(m)}</small>

@@ -61,7 +61,7 @@ function Verdict({ cluster, problems }) {
   );
 }
 
-/** Members side by side, those that work first. The line is after as many as are needed. */
+/** Members side by side, those that work first. The quorum is a number of any voters, so it stands below them and not between them. */
 function Quorum({ cluster }) {
   const { voters, working, needed } = cluster;
   const members = cluster.members.toSorted((a, b) => b.voter - a.voter || works(b) - works(a));
@@ -99,16 +99,15 @@ function Quorum({ cluster }) {
     </li>
   );
   return (
-    <ol
-      class={`quorum ${working < needed ? 'lost' : ''}`}
-      aria-label={`${working} of ${voters} members work, ${needed} are needed`}
-    >
-      {members.slice(0, needed).map(item)}
-      <li class="line">
-        <span>{needed} needed</span>
-      </li>
-      {members.slice(needed).map(item)}
-    </ol>
+    <figure class={`quorum ${working < needed ? 'lost' : ''}`}>
+      <ol>{members.map(item)}</ol>
+      {voters > 1 && (
+        <figcaption>
+          Writes need {needed === voters ? 'all' : `any ${needed} of the`} {voters} voting members. {working}{' '}
+          {working === 1 ? 'works' : 'work'}.
+        </figcaption>
+      )}
+    </figure>
   );
 }
 
