@@ -28,10 +28,27 @@ func (m queueMember) Plans(ctx context.Context) bool {
 	return plans() || (requestid.Chosen(id) && m.gate.Auth.CatchUp(ctx) && plans())
 }
 
-func (m queueMember) Enqueue(ctx context.Context, c *queuepb.EnqueueCommand, request []byte) (*queuepb.PutResponse, error) {
-	r, err := m.plans.Propose(ctx, gate.Plan{Kind: queueplan.EnqueueKind, Command: c, Outline: queueplan.EnqueueOutline(c), Request: request})
-	response, _ := r.(*queuepb.PutResponse)
-	return response, err
+func (m queueMember) Enqueue(ctx context.Context, proposals []queue.Proposal, isBatch bool) error {
+	commands, parts := make([]*queuepb.EnqueueCommand, len(proposals)), make([]gate.Part, len(proposals))
+	for i, p := range proposals {
+		commands[i], parts[i] = p.Command, gate.Part{Command: p.Command, Request: p.Request, Index: p.Index}
+	}
+	outline := queueplan.EnqueueOutline(commands...)
+	if !isBatch {
+		p := &proposals[0]
+		r, err := m.plans.Propose(ctx, gate.Plan{Kind: queueplan.EnqueueKind, Command: p.Command, Outline: outline, Request: p.Request})
+		if gate.IsPlanResult(err) {
+			p.Refusal, err = err, nil
+		}
+		p.Response, _ = r.(*queuepb.PutResponse)
+		return err
+	}
+	err := m.plans.ProposeAll(ctx, queueplan.EnqueueKind, outline, parts)
+	for i, part := range parts {
+		proposals[i].Response, _ = part.Response.(*queuepb.PutResponse)
+		proposals[i].Refusal = part.Refusal
+	}
+	return err
 }
 
 func claimPlan(c *queuepb.ClaimCommand) gate.Plan {

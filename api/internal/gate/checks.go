@@ -32,6 +32,10 @@ type Write struct {
 	prelude   *prelude // nil: none
 	isPrelude bool
 
+	parts  []part // if not nil, they are proposed instead of command
+	isPart bool
+	index  int // of a part
+
 	view     *state.View // the view on which estimate is based
 	estimate state.Estimate
 	work     int64 // see workMax

@@ -47,13 +47,26 @@ func (ps *Plans) Propose(ctx context.Context, p Plan) (proto.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	ps.begin()
+	out, err := ps.gate.Writes.propose(ctx, w)
+	return ps.end(ctx, w, p.Outline, &out, err)
+}
+
+// IsPlanResult reports whether an error is a refusal of package queueplan.
+func IsPlanResult(err error) bool {
+	refusal := fault.Of(err)
+	return refusal == queueplan.ErrFull || refusal == queueplan.ErrUnknown || refusal == queueplan.ErrLeaseGone
+}
+
+func (ps *Plans) begin() {
 	ps.txn.started.Inc()
 	ps.txn.received.Inc()
-	out, err := ps.gate.Writes.propose(ctx, w)
+}
 
-	call := Messages{Request: p.Outline, RequestBytes: w.size, User: w.User()}
-	refusal := fault.Of(err)
-	isResult := refusal == queueplan.ErrFull || refusal == queueplan.ErrUnknown || refusal == queueplan.ErrLeaseGone
+// end records a plan as a call, and returns the results of Propose.
+func (ps *Plans) end(ctx context.Context, w *Write, outline *pb.TxnRequest, out *state.Outcome, err error) (proto.Message, error) {
+	call := Messages{Request: outline, RequestBytes: w.size, User: w.User()}
+	refusal, isResult := fault.Of(err), IsPlanResult(err)
 	switch {
 	case isResult: // the caller handles it, so it must not count as a failed call
 		call.Request, err = new(pb.TxnRequest), nil
@@ -63,7 +76,7 @@ func (ps *Plans) Propose(ctx context.Context, p Plan) (proto.Message, error) {
 		call.Request = new(pb.TxnRequest)
 	}
 	clients := ps.gate.Clients
-	cost := usage.Call{Meter: clients.Meter(clients.Of(ctx), KeyOf(p.Outline)), Received: w.size, Writes: len(out.Events) > 0}
+	cost := usage.Call{Meter: clients.Meter(clients.Of(ctx), KeyOf(outline)), Received: w.size, Writes: len(out.Events) > 0}
 	err = ps.txn.End(ctx, w.began, err, cost, func() Messages { return call })
 	if isResult {
 		return nil, refusal

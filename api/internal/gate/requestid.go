@@ -138,6 +138,8 @@ func (r *RequestIDs) identify(ctx context.Context, w *Write) error {
 	}
 	if w.isPrelude {
 		id += preludeIDSuffix
+	} else if w.isPart {
+		id = requestid.OfPart(id, w.index)
 	}
 	w.command.Identify(id, w.sent, since)
 	return nil

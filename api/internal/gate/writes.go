@@ -98,17 +98,19 @@ func (ws *Writes) propose(ctx context.Context, w *Write) (out state.Outcome, err
 
 // send proposes a write that was admitted.
 func (ws *Writes) send(ctx context.Context, w *Write) (state.Outcome, error) {
+	if w.waited || w.held.work > 0 || w.held.memory != nil {
+		// It counts until it is applied. Otherwise a client that cancels could fill the log.
+		ctx = context.WithoutCancel(ctx)
+	}
 	c := w.command
 	if w.full {
 		c = ws.space.alarm()
+	} else if w.parts != nil {
+		return ws.sendParts(ctx, w)
 	}
 	command, err := c.Append(make([]byte, 0, c.HeaderBytes()+w.size))
 	if err != nil {
 		return state.Outcome{}, err
-	}
-	if w.waited || w.held.work > 0 || w.held.memory != nil {
-		// It counts until it is applied. Otherwise a client that cancels could fill the log.
-		ctx = context.WithoutCancel(ctx)
 	}
 	if p := w.prelude; p != nil && !w.full {
 		w.prelude = nil // a second call repeats a write that was applied
@@ -214,6 +216,22 @@ func (ws *Writes) Configure(ctx context.Context, kind state.Kind, request proto.
 	return out, ws.conclude(ctx, kind, w.began, &out, ws.limiter.fromBackend(err))
 }
 
+// errorOf returns the reason why a command was refused, or why it has no response.
+func errorOf(kind state.Kind, out *state.Outcome) error {
+	_, raised := out.Response.(*pb.AlarmResponse)
+	switch {
+	case out.Refusal != nil:
+		return out.Refusal
+	case out.Unchanged:
+		return fault.UnchangedResponseGone
+	case out.Repeated && out.Response == nil:
+		return fault.ResponseGone
+	case raised && kind != state.Alarm:
+		return fault.NoSpace // see space.alarm
+	}
+	return nil
+}
+
 // conclude counts a proposal and returns its error, or the reason why it was refused.
 // out may be nil if there is an error.
 func (ws *Writes) conclude(ctx context.Context, kind state.Kind, began time.Time, out *state.Outcome, err error) error {
@@ -221,15 +239,7 @@ func (ws *Writes) conclude(ctx context.Context, kind state.Kind, began time.Time
 		if out.Recorded || out.Recalled {
 			reportHonored(ctx, out.Recalled)
 		}
-		if out.Refusal != nil {
-			err = out.Refusal
-		} else if out.Unchanged {
-			err = fault.UnchangedResponseGone
-		} else if out.Repeated && out.Response == nil {
-			err = fault.ResponseGone
-		} else if _, raised := out.Response.(*pb.AlarmResponse); raised && kind != state.Alarm {
-			err = fault.NoSpace // see space.alarm
-		}
+		err = errorOf(kind, out)
 	}
 	seconds := ws.durations.Observe(kind, began, err)
 	if err != nil || kind.Class() != state.ChangesKeys {

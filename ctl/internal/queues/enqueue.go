@@ -26,16 +26,22 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 		delay            time.Duration
 		attempts, length int
 		id               string
+		lines            bool
 	)
 	cmd := &cobra.Command{
 		Use:   "enqueue <queue> [job]",
 		Short: "Add a job to a queue",
 		Long: `Add a job to the end of a queue, and print its number. A job is any bytes, up to
-256 KiB. Without one on the command line, it is read from standard input.`,
+256 KiB. Without one on the command line, it is read from standard input.
+
+With --lines, each line of standard input that is not empty is a job, without
+its line ending. Many jobs share a request, and they keep their order. After a
+failure, the earlier jobs stay in the queue.`,
 		Example: `
 {{program}} enqueue mail ann@example.com
 {{program}} enqueue thumbnails --delay 5m < request.json
-{{program}} enqueue invoices --id order-1042 1042    # a retry adds no duplicate`,
+{{program}} enqueue invoices --id order-1042 1042    # a retry adds no duplicate
+{{program}} enqueue mail --lines < addresses.txt`,
 		Args: cli.Between(1, 2, "a queue and optionally a job"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := queue.CheckName(args[0]); err != nil {
@@ -44,13 +50,23 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 			query := url.Values{
 				"delay": {delay.String()}, "attempts": {strconv.Itoa(attempts)}, "max_length": {strconv.Itoa(length)},
 			}
+			if lines && len(args) > 1 {
+				return exit.BadArgsf("--lines reads the jobs from standard input, so give only the queue")
+			}
+			if cmd.Flags().Changed("id") {
+				query.Set("id", id)
+			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				if lines {
+					template, err := queue.ParsePut(query)
+					if err != nil {
+						return exit.BadArgsf("%v", err)
+					}
+					return (&lineProducer{app: a, cmd: cmd, session: s, queue: args[0], template: template}).run(ctx)
+				}
 				body, err := readJob(ctx, cmd, args[1:]) // after a password, which may come first on standard input
 				if err != nil {
 					return err
-				}
-				if cmd.Flags().Changed("id") {
-					query.Set("id", id)
 				}
 				added, err := worker.Enqueue(ctx, s.Conn, args[0], body, query, s.Timeout)
 				if failover.Transient(err) && !failover.Misdirected(err) {
@@ -63,7 +79,7 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.Print(cmd, printer.Output{JSON: added, Simple: func(p *printer.Printer) { p.Linef("%d", added.ID) }})
+				return a.Print(cmd, printAdded(added))
 			}, cli.NoDeadline, cli.ExitByStatus, cli.Needs(rights.Write(rights.Queue(args[0]))))
 		},
 	}
@@ -71,7 +87,12 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().IntVar(&attempts, "attempts", queue.AttemptsDefault, "attempts after which the job is dead")
 	cmd.Flags().IntVar(&length, "max-length", queue.LengthMax, "fail if the queue already has this many jobs")
 	cmd.Flags().StringVar(&id, "id", "", "deduplication ID: for 10 minutes, further jobs with it are not added")
+	cmd.Flags().BoolVar(&lines, "lines", false, "add each line of standard input as a job; its --id ends with a hyphen and the line's number")
 	return cmd
+}
+
+func printAdded(added queue.Added) printer.Output {
+	return printer.Output{JSON: added, Simple: func(p *printer.Printer) { p.Linef("%d", added.ID) }}
 }
 
 func readJob(ctx context.Context, cmd *cobra.Command, args []string) ([]byte, error) {

@@ -1,6 +1,7 @@
 package tty
 
 import (
+	"math"
 	"os"
 	"time"
 
@@ -11,7 +12,10 @@ import (
 
 // A Bar shows the progress of a long command if standard error is a terminal.
 // The zero value shows nothing.
-type Bar struct{ Shown *progressbar.ProgressBar }
+type Bar struct {
+	Shown *progressbar.ProgressBar
+	end   int64
+}
 
 // NewBar returns a bar that is full at end. unit is the unit of its count; ""
 // shows none.
@@ -31,14 +35,26 @@ func NewBar(cmd *cobra.Command, title string, end int64, unit string) Bar {
 	if unit != "" {
 		options = append(options, progressbar.OptionShowCount(), progressbar.OptionShowIts(), progressbar.OptionSetItsString(unit))
 	}
-	return Bar{progressbar.NewOptions64(end, options...)}
+	bar := Bar{progressbar.NewOptions64(end, options...), end}
+	if end < 0 {
+		bar.end = math.MaxInt64
+	}
+	return bar
+}
+
+// NewCounter returns a Bar for work whose size is not known. It shows nothing if the command's output would be mixed with it.
+func NewCounter(cmd *cobra.Command, title, unit string) Bar {
+	if file, ok := cmd.OutOrStdout().(*os.File); ok && term.IsTerminal(int(file.Fd())) {
+		return Bar{}
+	}
+	return NewBar(cmd, title, -1, unit)
 }
 
 // Set moves the bar to n. Errors are ignored: a bar is not worth ending a
 // command for.
 func (b Bar) Set(n int64) {
 	if b.Shown != nil {
-		_ = b.Shown.Set64(min(n, b.Shown.GetMax64()))
+		_ = b.Shown.Set64(min(n, b.end))
 	}
 }
 

@@ -22,11 +22,13 @@ const (
 )
 
 type PutRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	Job           *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	Digest        []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"` // only members of version 0.9.0 read it
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Queue     string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	Job       *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
+	Digest    []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"` // only members of version 0.9.0 read it
+	// Instead of job. Each has the request ID followed by "#" and its index.
+	Jobs          []*Job `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -85,6 +87,13 @@ func (x *PutRequest) GetJob() *Job {
 func (x *PutRequest) GetDigest() []byte {
 	if x != nil {
 		return x.Digest
+	}
+	return nil
+}
+
+func (x *PutRequest) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
 	}
 	return nil
 }
@@ -180,6 +189,7 @@ type PutResponse struct {
 	Duplicate     bool                   `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	Rejection     *Failure               `protobuf:"bytes,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	HasQuota      bool                   `protobuf:"varint,4,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"` // only for Put: the keys of jobs count against a quota
+	Results       []*PutResponse         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`                    // for PutRequest.jobs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -240,6 +250,13 @@ func (x *PutResponse) GetHasQuota() bool {
 		return x.HasQuota
 	}
 	return false
+}
+
+func (x *PutResponse) GetResults() []*PutResponse {
+	if x != nil {
+		return x.Results
+	}
+	return nil
 }
 
 // Failure is the error of a route.
@@ -1171,13 +1188,14 @@ var File_queue_proto protoreflect.FileDescriptor
 
 const file_queue_proto_rawDesc = "" +
 	"\n" +
-	"\vqueue.proto\x12\fkvorum.queue\"}\n" +
+	"\vqueue.proto\x12\fkvorum.queue\"\xa4\x01\n" +
 	"\n" +
 	"PutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12#\n" +
 	"\x03job\x18\x03 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12\x16\n" +
-	"\x06digest\x18\x04 \x01(\fR\x06digest\"\x95\x01\n" +
+	"\x06digest\x18\x04 \x01(\fR\x06digest\x12%\n" +
+	"\x04jobs\x18\x05 \x03(\v2\x11.kvorum.queue.JobR\x04jobs\"\x95\x01\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12\x1a\n" +
@@ -1185,12 +1203,13 @@ const file_queue_proto_rawDesc = "" +
 	"\n" +
 	"length_max\x18\x04 \x01(\x03R\tlengthMax\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x12\x17\n" +
-	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"\x8d\x01\n" +
+	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"\xc2\x01\n" +
 	"\vPutResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x123\n" +
 	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\x12\x1b\n" +
-	"\thas_quota\x18\x04 \x01(\bR\bhasQuota\"f\n" +
+	"\thas_quota\x18\x04 \x01(\bR\bhasQuota\x123\n" +
+	"\aresults\x18\x05 \x03(\v2\x19.kvorum.queue.PutResponseR\aresults\"f\n" +
 	"\aFailure\x12\x1f\n" +
 	"\vhttp_status\x18\x01 \x01(\x05R\n" +
 	"httpStatus\x12\x18\n" +
@@ -1304,29 +1323,31 @@ var file_queue_proto_goTypes = []any{
 }
 var file_queue_proto_depIdxs = []int32{
 	1,  // 0: kvorum.queue.PutRequest.job:type_name -> kvorum.queue.Job
-	3,  // 1: kvorum.queue.PutResponse.rejection:type_name -> kvorum.queue.Failure
-	5,  // 2: kvorum.queue.ClaimRequest.workers:type_name -> kvorum.queue.Worker
-	7,  // 3: kvorum.queue.ClaimResponse.claims:type_name -> kvorum.queue.Claim
-	5,  // 4: kvorum.queue.TakeRequest.worker:type_name -> kvorum.queue.Worker
-	1,  // 5: kvorum.queue.EnqueueCommand.job:type_name -> kvorum.queue.Job
-	16, // 6: kvorum.queue.ClaimCommand.claimants:type_name -> kvorum.queue.Claimant
-	0,  // 7: kvorum.queue.Queues.Enqueue:input_type -> kvorum.queue.PutRequest
-	0,  // 8: kvorum.queue.Queues.Put:input_type -> kvorum.queue.PutRequest
-	4,  // 9: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
-	8,  // 10: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
-	10, // 11: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
-	12, // 12: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
-	2,  // 13: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
-	2,  // 14: kvorum.queue.Queues.Put:output_type -> kvorum.queue.PutResponse
-	6,  // 15: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
-	9,  // 16: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
-	11, // 17: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
-	13, // 18: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
-	13, // [13:19] is the sub-list for method output_type
-	7,  // [7:13] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	1,  // 1: kvorum.queue.PutRequest.jobs:type_name -> kvorum.queue.Job
+	3,  // 2: kvorum.queue.PutResponse.rejection:type_name -> kvorum.queue.Failure
+	2,  // 3: kvorum.queue.PutResponse.results:type_name -> kvorum.queue.PutResponse
+	5,  // 4: kvorum.queue.ClaimRequest.workers:type_name -> kvorum.queue.Worker
+	7,  // 5: kvorum.queue.ClaimResponse.claims:type_name -> kvorum.queue.Claim
+	5,  // 6: kvorum.queue.TakeRequest.worker:type_name -> kvorum.queue.Worker
+	1,  // 7: kvorum.queue.EnqueueCommand.job:type_name -> kvorum.queue.Job
+	16, // 8: kvorum.queue.ClaimCommand.claimants:type_name -> kvorum.queue.Claimant
+	0,  // 9: kvorum.queue.Queues.Enqueue:input_type -> kvorum.queue.PutRequest
+	0,  // 10: kvorum.queue.Queues.Put:input_type -> kvorum.queue.PutRequest
+	4,  // 11: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
+	8,  // 12: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
+	10, // 13: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
+	12, // 14: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
+	2,  // 15: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
+	2,  // 16: kvorum.queue.Queues.Put:output_type -> kvorum.queue.PutResponse
+	6,  // 17: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
+	9,  // 18: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
+	11, // 19: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
+	13, // 20: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
+	15, // [15:21] is the sub-list for method output_type
+	9,  // [9:15] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_queue_proto_init() }

@@ -38,7 +38,7 @@ const (
 //
 // All durations are in nanoseconds. A proxy with a namespace sets the field of that name.
 type QueuesClient interface {
-	// Enqueue adds a job. It honors a request ID.
+	// Enqueue adds a job, or several in one Raft entry. It honors a request ID.
 	Enqueue(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
 	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
 	Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
@@ -132,7 +132,7 @@ func (c *queuesClient) Release(ctx context.Context, in *ReleaseRequest, opts ...
 //
 // All durations are in nanoseconds. A proxy with a namespace sets the field of that name.
 type QueuesServer interface {
-	// Enqueue adds a job. It honors a request ID.
+	// Enqueue adds a job, or several in one Raft entry. It honors a request ID.
 	Enqueue(context.Context, *PutRequest) (*PutResponse, error)
 	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
 	Put(context.Context, *PutRequest) (*PutResponse, error)

@@ -74,13 +74,18 @@ func Enqueue(read Reader, k Keys, commands ...*queuepb.EnqueueCommand) (*pb.TxnR
 	return ifUnchanged(k.Last(), modified, k.advance(last, accepted)...), results, nil
 }
 
-// EnqueueOutline returns a transaction that needs as much space, and the same permissions, as any plan of a command.
-func EnqueueOutline(c *queuepb.EnqueueCommand) *pb.TxnRequest {
-	k := Keys(c.Prefix)
-	if c.OnlyKnown {
+// EnqueueOutline returns a transaction that needs as much space, and the same permissions, as any plans of commands. They must have
+// the same queue, and the same value of OnlyKnown.
+func EnqueueOutline(commands ...*queuepb.EnqueueCommand) *pb.TxnRequest {
+	k := Keys(commands[0].Prefix)
+	if commands[0].OnlyKnown {
 		return k.outline()
 	}
-	return k.outline(k.advance(IDEnd, k.appendJob(nil, c, IDEnd))...)
+	var jobs []*pb.RequestOp
+	for i, c := range commands {
+		jobs = k.appendJob(jobs, c, IDEnd-int64(i))
+	}
+	return k.outline(k.advance(IDEnd, jobs)...)
 }
 
 // advance returns the operations that set the counter, and write the jobs up to it.

@@ -50,6 +50,14 @@ const generatedPrefix = "kvorum:"
 // New returns the ID for a write whose caller has not chosen one.
 func New() string { return generatedPrefix + rand.Text() }
 
+// OfPart returns the ID of one of several commands of a request, or "" if the request has no ID.
+func OfPart(id string, index int) string {
+	if id == "" {
+		return ""
+	}
+	return id + "#" + strconv.Itoa(index)
+}
+
 // Chosen reports whether an application has chosen an ID, and so expects a ResultHeader.
 func Chosen(id string) bool { return id != "" && !strings.HasPrefix(id, generatedPrefix) }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -42,6 +43,13 @@ func (id RequestID) attach(ctx context.Context) context.Context {
 // Enqueue has a member add a job. See LacksService for the error of a store that cannot.
 func Enqueue(ctx context.Context, s coord.Store, name string, job *queuepb.Job, id RequestID, o ...grpc.CallOption) (Added, error) {
 	r, err := queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), &queuepb.PutRequest{Queue: name, Job: job}, o...)
+	if err != nil {
+		return Added{}, err
+	}
+	return addedOf(r)
+}
+
+func addedOf(r *queuepb.PutResponse) (_ Added, err error) {
 	if f := r.GetRejection(); f != nil {
 		err = &coord.Error{Status: int(f.HttpStatus), Message: f.Message, Exceeded: f.Exceeded}
 	}
@@ -61,38 +69,75 @@ func (m *Module) Put(ctx context.Context, c Caller, name string, job *queuepb.Jo
 	return added, cmp.Or(header[requestid.ResultHeader]...), err
 }
 
-// add turns a job into a command, and has it executed by the state machine or by this host. hasID says that the execution recognizes a
-// repetition of the request.
-func (q *queue) add(
-	ctx context.Context, c Caller, job *queuepb.Job, hasID bool,
-	execute func(context.Context, Caller, *queuepb.EnqueueCommand) (*queuepb.PutResponse, error),
-) (added *queuepb.PutResponse, _ error) {
+// A submission is a job on its way through add.
+type submission struct {
+	index   int // in its request
+	job     *queuepb.Job
+	command *queuepb.EnqueueCommand
+
+	added *queuepb.PutResponse
+	err   error // why it was not added
+}
+
+// An executor has the commands of submissions executed in their order, by the state machine or by this host, and sets their results. An
+// error concerns all of them.
+type executor func(context.Context, Caller, []*submission) error
+
+// add turns jobs into commands, and has them executed. hasID says that the execution recognizes a repetition of the request. Afterwards,
+// each submission has a result.
+func (q *queue) add(ctx context.Context, c Caller, all []*submission, hasID bool, execute executor) {
+	pending := all
 	rejection := q.module.space.check(ctx, c.Store)
 	if rejection == nil {
-		rejection = q.producerLeases.retry(func() error {
-			command, err := q.enqueueCommand(ctx, c, job)
-			if err == nil {
-				added, err = execute(ctx, c, command)
+		rejection = q.producerLeases.retry(func() (err error) {
+			for _, s := range pending {
+				if s.command, err = q.enqueueCommand(ctx, c, s.job); err != nil {
+					return err
+				}
 			}
-			return err
+			if err := execute(ctx, c, pending); err != nil {
+				return err
+			}
+			if pending = failedWith(pending, queueplan.ErrLeaseGone); len(pending) > 0 {
+				return pending[0].err
+			}
+			return nil
 		})
-		if coord.Is(rejection, queueplan.ErrFull) {
-			return nil, q.explainFull(ctx, c.Store, job.LengthMax)
-		}
+		q.explainFull(ctx, c.Store, failedWith(all, queueplan.ErrFull))
 		if !coord.Is(rejection, fault.NoSpace) && !coord.Is(rejection, fault.LeaseQuota) {
-			return added, rejection
+			fail(pending, rejection)
+			return
 		}
-	}
-	if len(job.Key) == 0 && !hasID {
-		return nil, rejection
 	}
 
 	// A duplicate or a repetition needs no space.
-	added, err := execute(ctx, c, &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: &queuepb.Job{Key: job.Key}, OnlyKnown: true})
-	if coord.Is(err, queueplan.ErrUnknown) {
-		return nil, rejection
+	fail(pending, rejection)
+	known := slices.DeleteFunc(slices.Clone(pending), func(s *submission) bool { return len(s.job.Key) == 0 && !hasID })
+	if len(known) == 0 {
+		return
 	}
-	return added, err
+	for _, s := range known {
+		s.command = &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: &queuepb.Job{Key: s.job.Key}, OnlyKnown: true}
+	}
+	if err := execute(ctx, c, known); err != nil {
+		fail(known, err)
+	}
+	fail(failedWith(known, queueplan.ErrUnknown), rejection)
+}
+
+func failedWith(all []*submission, refusal error) (some []*submission) {
+	for _, s := range all {
+		if s.err != nil && coord.Is(s.err, refusal) {
+			some = append(some, s)
+		}
+	}
+	return some
+}
+
+func fail(all []*submission, err error) {
+	for _, s := range all {
+		s.added, s.err = nil, err
+	}
 }
 
 func (q *queue) enqueueCommand(ctx context.Context, c Caller, job *queuepb.Job) (_ *queuepb.EnqueueCommand, err error) {
@@ -108,14 +153,29 @@ func (q *queue) enqueueCommand(ctx context.Context, c Caller, job *queuepb.Job) 
 	return command, err
 }
 
-// explainFull returns the error of a job that has found the queue at its limit.
-func (q *queue) explainFull(ctx context.Context, s coord.Store, limit int64) error {
-	counts, err := readerOf(ctx, s)(q.Count(queueplan.Jobs), q.Count(queueplan.Dead))
-	if err != nil {
-		return err
+// explainFull replaces the errors of jobs that have found the queue at their limit.
+func (q *queue) explainFull(ctx context.Context, store coord.Store, refused []*submission) {
+	if len(refused) == 0 {
+		return
 	}
-	full := coord.Errorf(http.StatusTooManyRequests, "the queue %q is full: it has %d jobs, of which %d are dead, "+
-		"and its limit is %d; add workers, or discard dead jobs", q.name, max(limit, counts[0].Count+counts[1].Count), counts[1].Count, limit)
-	full.Exceeded = "queue-length"
-	return full
+	counts, err := readerOf(ctx, store)(q.Count(queueplan.Jobs), q.Count(queueplan.Dead))
+	if err != nil {
+		fail(refused, err)
+		return
+	}
+	for _, s := range refused {
+		limit := s.job.LengthMax
+		full := coord.Errorf(http.StatusTooManyRequests, "the queue %q is full: it has %d jobs, of which %d are dead, "+
+			"and its limit is %d; add workers, or discard dead jobs", q.name, max(limit, counts[0].Count+counts[1].Count), counts[1].Count, limit)
+		full.Exceeded = "queue-length"
+		s.err = full
+	}
+}
+
+// CheckJob returns an error unless a job is within the limits, and has all its options set.
+func CheckJob(job *queuepb.Job) error {
+	return cmp.Or(checkKnown(job),
+		checkRange("the size of the job", len(job.Body), 0, JobBytesMax), checkRange("delay", time.Duration(job.Delay), 0, DelayMax),
+		checkRange("attempts", job.Attempts, 1, AttemptsMax), checkRange("length_max", job.LengthMax, 1, LengthMax),
+		checkRange("the size of the key", len(job.Key), 0, textBytesMax), checkRange("key_ttl", time.Duration(job.KeyTtl), time.Second, DelayMax))
 }

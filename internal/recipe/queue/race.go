@@ -31,8 +31,15 @@ type (
 
 // raceToAdd appends a job. It races with other hosts until it succeeds.
 func (q *queue) raceToAdd(ctx context.Context, c Caller, job *queuepb.Job) (Added, error) {
-	r, err := q.add(ctx, c, job, false, q.race.enqueues.do)
-	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
+	s := &submission{job: job}
+	q.add(ctx, c, []*submission{s}, false, func(ctx context.Context, c Caller, _ []*submission) error {
+		s.added, s.err = q.race.enqueues.do(ctx, c, s.command)
+		if coord.Is(s.err, queueplan.ErrFull) || coord.Is(s.err, queueplan.ErrUnknown) {
+			return nil
+		}
+		return s.err
+	})
+	return Added{ID: s.added.GetId(), Duplicate: s.added.GetDuplicate()}, s.err
 }
 
 // enqueueRound adds the jobs of the first caller that fit into one transaction.

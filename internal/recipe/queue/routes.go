@@ -74,6 +74,15 @@ func (m *Module) Routes() []coord.Route {
 			},
 		},
 		{
+			Pattern: "POST " + path + "/jobs", Name: "enqueueBatch", Summary: "Add many jobs",
+			Parameters: []coord.Parameter{name}, RequestHeaders: coord.IdempotencyHeaders, Body: batchBody,
+			Serve: named(m.servePutBatch), Needs: writes, Returns: batchResponse{},
+			Statuses: map[int]string{
+				200: "The result of each job. Some may have been refused.", 413: "There are more than 500 jobs, or more than 512 KiB.",
+				429: "A quota is reached.", 507: "The store is full.",
+			},
+		},
+		{
 			Pattern: "GET " + path, Name: "getQueue", Summary: "Read the statistics of a queue",
 			Parameters: []coord.Parameter{name},
 			Serve:      named(serveGet), Needs: reads, Returns: Info{},
@@ -239,6 +248,14 @@ func ParsePut(parameters url.Values) (*queuepb.Job, error) {
 		return nil, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
 	}
 	return &queuepb.Job{Delay: int64(delay), Attempts: attempts, LengthMax: length, Key: []byte(key), KeyTtl: int64(keyTTL)}, nil
+}
+
+// FormatPut is the inverse of ParsePut, for a job with a key.
+func FormatPut(job *queuepb.Job) url.Values {
+	return url.Values{
+		"delay": {time.Duration(job.Delay).String()}, "attempts": {strconv.FormatInt(job.Attempts, 10)},
+		"max_length": {strconv.FormatInt(job.LengthMax, 10)}, "id": {string(job.Key)}, "id_ttl": {time.Duration(job.KeyTtl).String()},
+	}
 }
 
 func requestIDOf(r *coord.Request) RequestID {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -26,8 +27,11 @@ type Member interface {
 	// Plans reports whether the state machine executes the commands of queues.
 	Plans(context.Context) bool
 
-	// Enqueue and Claim propose a command. request is equal for the attempts of one request.
-	Enqueue(ctx context.Context, command *queuepb.EnqueueCommand, request []byte) (*queuepb.PutResponse, error)
+	// Enqueue proposes commands in one entry, and sets their results. An error concerns all of them. In a batch, each has its own
+	// request ID; see requestid.OfPart.
+	Enqueue(ctx context.Context, proposals []Proposal, isBatch bool) error
+
+	// Claim proposes a command.
 	Claim(context.Context, *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error)
 
 	// IsRepetition reports whether a Claim with the request ID has been executed.
@@ -40,6 +44,16 @@ type Member interface {
 
 	// LeasedKeys returns the keys that are attached to the leases of queues, as a linearizable read would. It needs no client.
 	LeasedKeys(context.Context) (iter.Seq[string], error)
+}
+
+// A Proposal is a command for Member.Enqueue, with its result.
+type Proposal struct {
+	Command *queuepb.EnqueueCommand
+	Index   int    // of its job in the request
+	Request []byte // equal for the attempts of one request
+
+	Response *queuepb.PutResponse
+	Refusal  error
 }
 
 // LeaseEpoch changes whenever the TTLs of leases may have started again. It is zero unless the member leads a cluster that accepts writes.
@@ -70,34 +84,69 @@ var (
 
 // Enqueue implements queuepb.QueuesServer.
 func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
-	job := cmp.Or(r.Job, new(queuepb.Job))
-	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r, job),
-		checkRange("the size of the job", len(job.Body), 0, JobBytesMax), checkRange("delay", time.Duration(job.Delay), 0, DelayMax),
-		checkRange("attempts", job.Attempts, 1, AttemptsMax), checkRange("length_max", job.LengthMax, 1, LengthMax),
-		checkRange("the size of the key", len(job.Key), 0, textBytesMax), checkRange("key_ttl", time.Duration(job.KeyTtl), time.Second, DelayMax))
+	jobs, isBatch := r.Jobs, len(r.Jobs) > 0
+	if !isBatch {
+		jobs = []*queuepb.Job{cmp.Or(r.Job, new(queuepb.Job))}
+	} else if r.Job != nil {
+		return nil, status.Error(codes.InvalidArgument, "kvorum: a request has either a job or jobs")
+	}
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkBatch(jobs))
 	if err != nil {
 		return nil, err
 	}
 	if !s.Module.member.Plans(ctx) {
 		return nil, errEarlierFormat
 	}
-	var request []byte
-	if headerOf(ctx, requestid.Header) != "" {
-		request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job}) // it has no text that could be invalid
+	all := make([]*submission, len(jobs))
+	for i, job := range jobs {
+		all[i] = &submission{index: i, job: job}
 	}
-	propose := func(ctx context.Context, _ Caller, command *queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
-		return s.Module.member.Enqueue(ctx, command, request)
+	hasID := headerOf(ctx, requestid.Header) != ""
+	q.add(ctx, c, all, hasID, func(ctx context.Context, _ Caller, some []*submission) error {
+		proposals := make([]Proposal, len(some))
+		for i, one := range some {
+			proposals[i] = Proposal{Command: one.command, Index: one.index}
+			if hasID {
+				// It has no text that could be invalid.
+				proposals[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: one.job})
+			}
+		}
+		err := s.Module.member.Enqueue(ctx, proposals, isBatch)
+		for i, one := range some {
+			one.added, one.err = proposals[i].Response, proposals[i].Refusal
+		}
+		return err
+	})
+	if isBatch {
+		return batchResponseOf(all)
 	}
+	return responseOf(all[0])
+}
 
-	added, err := q.add(ctx, c, job, request != nil, propose)
-	if e, ok := errors.AsType[*coord.Error](err); ok {
+func responseOf(s *submission) (*queuepb.PutResponse, error) {
+	if e, ok := errors.AsType[*coord.Error](s.err); ok {
 		return &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}}, nil
 	}
-	if coord.Is(err, fault.RequestIDReused) {
+	if coord.Is(s.err, fault.RequestIDReused) {
 		// The first attempt may have been made in an earlier format. Only putOnce can continue it, or tell that it was another request.
 		return nil, errEarlierFormat
 	}
-	return added, coord.StatusOf(err).Err()
+	return s.added, coord.StatusOf(s.err).Err()
+}
+
+// batchResponseOf returns an error if the call should be repeated, or if it has added nothing for a reason such as a missing permission.
+func batchResponseOf(all []*submission) (*queuepb.PutResponse, error) {
+	response, isPartial := new(queuepb.PutResponse), slices.ContainsFunc(all, func(s *submission) bool { return s.err == nil })
+	for _, s := range all {
+		result, err := responseOf(s)
+		if err != nil && (!isRefusal(err) || !isPartial) {
+			return nil, err
+		} else if err != nil {
+			result = &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(coord.HTTPStatusOf(err)), Message: coord.StatusOf(err).Message()}}
+		}
+		response.Results = append(response.Results, result)
+	}
+	return response, nil
 }
 
 // Put implements queuepb.QueuesServer.

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 )
@@ -25,7 +26,7 @@ import (
 // deduplicates. Each attempt gets a new position, since the key outlasts this loop.
 func Enqueue(
 	ctx context.Context, conn *cluster.Conn, name string, body []byte, query url.Values, limit time.Duration,
-) (added queue.Added, _ error) {
+) (queue.Added, error) {
 	if !query.Has("id") {
 		query.Set("id", rand.Text())
 		query.Set("id_ttl", (limit + time.Minute).String())
@@ -35,10 +36,14 @@ func Enqueue(
 		err = coord.TooLarge(queue.JobBytesMax)
 	}
 	if err != nil {
-		return added, asRejection(err)
+		return queue.Added{}, asRejection(err)
 	}
 	job.Body = body
+	return enqueue(ctx, conn, name, job, limit)
+}
 
+// enqueue is Enqueue for a valid job with a key.
+func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (added queue.Added, _ error) {
 	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
 	defer cancel()
 	id := rand.Text()           // the route has to recognize a repetition, which members do not report for an ID from requestid.New
@@ -54,7 +59,8 @@ func Enqueue(
 			header.Set(requestid.PositionHeader, position.String())
 		}
 		added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
-			Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Header: header, Timeout: timeout,
+			Method: http.MethodPost, Path: "queues/" + name, Query: queue.FormatPut(job), Body: job.Body,
+			Idempotent: true, Header: header, Timeout: timeout,
 		})
 		return err
 	}
