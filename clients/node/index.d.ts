@@ -76,6 +76,21 @@ export interface PutOptions extends WriteOptions {
   fence?: string;
 }
 
+/** A job for {@link Client.enqueueAll}. */
+export interface Job extends Omit<EnqueueOptions, 'signal'> {
+  body: Data;
+}
+
+/** The result for one job of {@link Client.enqueueAll}. */
+export interface Enqueued {
+  /** An uncertain job may have been added, and a refused one was not. */
+  status: 'added' | 'duplicate' | 'refused' | 'uncertain';
+  /** The number of the job, or of the one that it duplicates. */
+  id?: number;
+  /** Why it is refused or uncertain. */
+  error?: string;
+}
+
 export interface EnqueueOptions extends Abortable {
   /** The seconds before a worker can take the job. */
   delay?: number;
@@ -155,6 +170,12 @@ export class Client implements AsyncDisposable {
 
   /** Adds a job, and returns its number. */
   enqueue(queue: string, job: Data, options?: EnqueueOptions): Promise<number>;
+
+  /**
+   * Adds any number of jobs in their order, many in each request, and returns a result for each. The call is not atomic. If any
+   * job is refused or uncertain, it rejects with an {@link EnqueueError}, whose results say which.
+   */
+  enqueueAll(queue: string, jobs: Iterable<Data | Job>): Promise<Enqueued[]>;
 
   /**
    * Passes each version of a folder to `apply` until {@link close}, and takes part in its rollouts. Resolves once a
@@ -238,6 +259,13 @@ export class BusyError extends RejectedError {
 /** A key does not have the revision of `ifRevision`. */
 export class ConflictError extends RejectedError {
   readonly status: 412;
+}
+
+/** Some jobs of {@link Client.enqueueAll} are refused or uncertain. */
+export class EnqueueError extends KvorumError {
+  readonly name: 'EnqueueError';
+  /** One for each job. */
+  readonly results: Enqueued[];
 }
 
 /** The work under a lock or claim must stop, because it may expire, has ended, or the client is closing. */

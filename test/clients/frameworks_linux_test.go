@@ -193,7 +193,8 @@ func (s *shops) requireOnly(want string) {
 func (s *shops) registrations() (revisions []int64) {
 	for _, one := range s.shops {
 		r, err := s.root.Etcd().Get(cluster.Within(s.t), "/kvorum/services/shop/"+one.machine)
-		if cluster.Must(s.t, err); len(r.Kvs) == 0 {
+		cluster.Must(s.t, err)
+		if len(r.Kvs) == 0 {
 			s.t.Fatalf("%s is not listed", one)
 		}
 		revisions = append(revisions, r.Kvs[0].CreateRevision)

@@ -105,6 +105,19 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 		return d.swap(ctx, args[2], clientv3.OpPut(args[0], args[1]))
 	case "delete":
 		return d.swap(ctx, args[1], clientv3.OpDelete(args[0]))
+	case "many":
+		count, _ := strconv.Atoi(args[1]) // the test writes valid numbers
+		jobs := make([]client.NewJob, count)
+		for i := range jobs {
+			jobs[i].Body = fmt.Append(nil, i+1)
+		}
+		jobs[0].IdempotencyKey, jobs[1].IdempotencyKey = "a", "a"
+		jobs[count-1].Attempts, _ = strconv.Atoi(args[2])
+		results, err := d.EnqueueAll(ctx, args[0], jobs)
+		if err != nil {
+			return nil, err
+		}
+		return results[1].Status + " " + results[count-1].Status, nil
 	case "close":
 		return nil, d.Close()
 	}

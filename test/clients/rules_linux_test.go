@@ -37,6 +37,7 @@ var rules = []rule{
 	{name: "a refused folder", check: checkRefusedFolder},
 	{name: "the wait for a lock", check: checkLockWait, lastRelease: true},
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
+	{name: "many jobs", check: checkManyJobs, lastRelease: true},
 	{name: "a broken worker", check: checkBrokenWorker},
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
@@ -100,6 +101,19 @@ func checkAttempts(d driver) {
 }
 
 // checkBrokenWorker lets the driver fail each job, while the test succeeds with others.
+// checkManyJobs lets the driver add jobs that contain their numbers. The first two have the same ID, and the last has some attempts. It
+// responds with the statuses of the second and the last.
+func checkManyJobs(d driver) {
+	if got := d.want("ok", "many", d.id, "503", "1"); got != "duplicate added" {
+		d.t.Errorf("the results are %q", got)
+	}
+	d.admin.Want("GET queues/"+d.id, "", 200, `"total":502,`)
+	d.admin.Want("GET queues/"+d.id+"/jobs/502", "", 200, "503")
+	if got := d.send("many", d.id+"-invalid", "3", "5000")(); strings.HasPrefix(got, "ok") {
+		d.t.Errorf("a job with too many attempts yields %q", got)
+	}
+}
+
 func checkBrokenWorker(d driver) {
 	const pausing, jobsMax = "pausing between jobs until one succeeds", 8
 	var claims []string

@@ -13,7 +13,10 @@ import (
 )
 
 func TestQueues_WorkInEachSetting(t *testing.T) {
-	cluster.InEachSetting(t, []string{"readwrite --queue mail"}, testQueues)
+	cluster.InEachSetting(t, []string{"readwrite --queue mail"}, func(t *testing.T, c *cluster.Cluster) {
+		testBatches(t, c.User())
+		testQueues(t, c)
+	})
 }
 
 func testQueues(t *testing.T, c *cluster.Cluster) {

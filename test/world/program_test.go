@@ -2,6 +2,7 @@ package world
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,11 +151,33 @@ func (p *program) enqueueOne(ctx context.Context) {
 		if _, err := p.client.Enqueue(ctx, queueName, []byte(body), o); err == nil { // the second call must add nothing
 			p.succeed("enqueue")
 		}
+	case 2:
+		p.enqueueBatch(ctx, body, w.newName("job"), w.newName("job"))
+		return
 	}
 	id, err := p.client.Enqueue(ctx, queueName, []byte(body), o)
 	w.jobs.enqueued(body, id, err == nil, w.outlasts(era))
 	if err == nil {
 		p.succeed("enqueue")
+	}
+}
+
+// enqueueBatch adds jobs in one call, which must keep their order.
+func (p *program) enqueueBatch(ctx context.Context, bodies ...string) {
+	era, jobs := p.w.era.Load(), make([]client.NewJob, len(bodies))
+	for i, body := range bodies {
+		jobs[i].Body, jobs[i].Attempts = []byte(body), 1000
+	}
+	results, err := p.client.EnqueueAll(ctx, queueName, jobs)
+	for i, r := range results {
+		p.w.jobs.enqueued(bodies[i], r.ID, r.Err == nil, p.w.outlasts(era))
+	}
+	if err != nil {
+		return
+	}
+	p.succeed("enqueue")
+	if p.w.era.Load() == era && p.w.outlasts(era) && !slices.IsSortedFunc(results, func(a, b client.Enqueued) int { return cmp.Compare(a.ID, b.ID) }) {
+		p.w.broken(noLostJob, fmt.Errorf("the jobs %q have changed their order: %v", bodies, results))
 	}
 }
 

@@ -2,6 +2,7 @@
 
 /** @import * as api from '../index.js' */
 const { checkAddress, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, instanceTags, machineTags } = require('./arguments.js');
+const { enqueueAll } = require('./batch.js');
 const { crypto } = require('./builtins.js');
 const { awaited } = require('./callback.js');
 const { ConflictError, RejectedError } = require('./errors.js');
@@ -101,6 +102,11 @@ class Client {
     const identity = id === undefined ? { id: crypto.randomUUID(), id_ttl: RETRY + 60 } : { id };
     const { text } = await this.call('POST', pathOf('queues', queue), { delay, attempts, ...identity }, { body: job, signal });
     return JSON.parse(text).id;
+  }
+
+  /** @type {api.Client['enqueueAll']} */
+  enqueueAll(queue, jobs) {
+    return enqueueAll(this.#transport, queue, jobs);
   }
 
   /** @type {api.Client['follow']} */

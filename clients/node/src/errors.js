@@ -30,6 +30,20 @@ class ConflictError extends RejectedError {
   name = 'ConflictError';
 }
 
+class EnqueueError extends KvorumError {
+  /** @readonly */ name = 'EnqueueError';
+
+  /**
+   * @param {string} message
+   * @param {import('../index.js').Enqueued[]} results
+   * @param {KvorumError} [cause]
+   */
+  constructor(message, results, cause) {
+    super(message, { cause, status: cause?.status });
+    this.results = results;
+  }
+}
+
 class LostError extends Error {
   /** @readonly */ name = 'LostError';
 }
@@ -100,4 +114,4 @@ async function failureOf(action) {
   }
 }
 
-module.exports = { BusyError, ClosedError, ConflictError, Failure, KvorumError, LostError, RejectedError, UnavailableError, UnfinishedError, Unhealthy, describe, failureOf };
+module.exports = { BusyError, ClosedError, ConflictError, EnqueueError, Failure, KvorumError, LostError, RejectedError, UnavailableError, UnfinishedError, Unhealthy, describe, failureOf };

@@ -2,6 +2,6 @@
 'use strict';
 
 const { Client } = require('./client.js');
-const { BusyError, ClosedError, ConflictError, KvorumError, LostError, RejectedError, UnavailableError } = require('./errors.js');
+const { BusyError, ClosedError, ConflictError, EnqueueError, KvorumError, LostError, RejectedError, UnavailableError } = require('./errors.js');
 
-module.exports = { Client, BusyError, ClosedError, ConflictError, KvorumError, LostError, RejectedError, UnavailableError };
+module.exports = { Client, BusyError, ClosedError, ConflictError, EnqueueError, KvorumError, LostError, RejectedError, UnavailableError };

@@ -45,7 +45,8 @@ func (r *lineReader) next() (lines []line, _ error) {
 			break
 		}
 		text, err := r.input.ReadSlice('\n')
-		if r.number++; r.number == 1 {
+		r.number++
+		if r.number == 1 {
 			if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 				return nil, exit.BadArgsf("the input is in UTF-16: convert it to UTF-8, for example with iconv")
 			}
@@ -125,7 +126,8 @@ func (p *lineProducer) send(ctx context.Context, lines []line) error {
 	jobs := make([]*queuepb.Job, len(lines))
 	for i, l := range lines {
 		jobs[i] = proto.CloneOf(p.template)
-		if jobs[i].Body = l.text; len(jobs[i].Key) > 0 {
+		jobs[i].Body = l.text
+		if len(jobs[i].Key) > 0 {
 			jobs[i].Key = strconv.AppendInt(append(jobs[i].Key, '-'), l.number, 10)
 		}
 		if err := queue.CheckJob(jobs[i]); err != nil {
@@ -158,7 +160,7 @@ func (p *lineProducer) explain(err error, consequence string) error {
 	if p.enqueued == 0 && consequence == "" {
 		return err
 	}
-	hint := fmt.Sprintf("%s enqueued, and standard output has the numbers.%s", printer.Count(p.enqueued, "job is", "jobs are"), consequence)
+	hint := fmt.Sprintf("%s enqueued, and standard output has the numbers.%s", printer.Plural(int(p.enqueued), "job is", "jobs are"), consequence)
 	if len(p.template.Key) > 0 {
 		hint += "\nFor 10 minutes, the same command with the same input adds only the others."
 	}

@@ -73,10 +73,14 @@ func commandOf(ctx context.Context, kind state.Kind, m proto.Message, request []
 	return c
 }
 
-func (m storeMember) Enqueue(ctx context.Context, c *queuepb.EnqueueCommand, request []byte) (*queuepb.PutResponse, error) {
-	r, err := m.store.Propose(commandOf(ctx, queueplan.EnqueueKind, c, request))
-	response, _ := r.(*queuepb.PutResponse)
-	return response, err
+func (m storeMember) Enqueue(ctx context.Context, proposals []Proposal, _ bool) error {
+	p := &proposals[0] // test/queues covers batches
+	r, err := m.store.Propose(commandOf(ctx, queueplan.EnqueueKind, p.Command, p.Request))
+	p.Response, _ = r.(*queuepb.PutResponse)
+	if err == queueplan.ErrFull || err == queueplan.ErrUnknown || err == queueplan.ErrLeaseGone {
+		p.Refusal, err = err, nil
+	}
+	return err
 }
 
 func (m storeMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {

@@ -11,7 +11,8 @@ func FuzzParseStreak(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, header := range []string{text, base64.RawURLEncoding.EncodeToString([]byte(text))} {
 			s := parseStreak(header)
-			if s.Extend(4, new(Info)); s.Pause < 0 || s.Pause > pauseMax {
+			s.Extend(4, new(Info))
+			if s.Pause < 0 || s.Pause > pauseMax {
 				t.Errorf("%q yields a pause of %v", text, s.Pause)
 			}
 		}

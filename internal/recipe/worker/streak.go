@@ -44,7 +44,8 @@ func (s *streak) extend(job int64, readQueue func() *queue.Info) (began bool) {
 		return false // a concurrent job has succeeded
 	}
 	wasPausing := f.Pause > 0
-	if f.Extend(job, q); f.Pause == 0 {
+	f.Extend(job, q)
+	if f.Pause == 0 {
 		return false
 	}
 	f.until = time.Now().Add(f.Pause)

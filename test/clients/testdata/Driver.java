@@ -4,6 +4,7 @@ import io.github.kvorum.BusyException;
 import io.github.kvorum.ClosedException;
 import io.github.kvorum.ConflictException;
 import io.github.kvorum.Folder;
+import io.github.kvorum.Job;
 import io.github.kvorum.Kvorum;
 import io.github.kvorum.LostException;
 import io.github.kvorum.RejectedException;
@@ -13,7 +14,9 @@ import java.net.URLDecoder;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.ArrayList;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Callable;
@@ -74,6 +77,13 @@ final class Driver {
                 return client.putIf(args.get(0), args.get(1), Long.parseLong(args.get(2)), fence);
             }
             case "delete" -> client.deleteIf(args.get(0), Long.parseLong(args.get(1)));
+            case "many" -> {
+                var jobs = new ArrayList<>(List.of(Job.of("1").id("a\"b"), Job.of("2").id("a\"b")));
+                while (jobs.size() + 1 < Integer.parseInt(args.get(1))) jobs.add(Job.of(String.valueOf(jobs.size() + 1)));
+                jobs.add(Job.of(args.get(1)).attempts(Integer.parseInt(args.get(2))));
+                var results = client.enqueueAll(args.get(0), jobs);
+                return (results.get(1).status() + " " + results.get(jobs.size() - 1).status()).toLowerCase(Locale.ROOT);
+            }
             case "close" -> close();
             default -> throw new UnsupportedOperationException(verb);
         }

@@ -90,6 +90,11 @@ const commands = {
   entry: key => client.entry(key).then(found => (found ? `${found.value} ${found.revision}` : 'none')),
   put: (key, value, revision, fence) => client.put(key, value, { ifRevision: revision ? Number(revision) : undefined, fence }),
   delete: (key, revision) => client.delete(key, { ifRevision: Number(revision) }),
+  many: async (queue, count, attempts) => {
+    const jobs = Array.from({ length: Number(count) }, (_, i) => ({ body: String(i + 1), id: i < 2 ? 'a"b' : undefined }));
+    const results = await client.enqueueAll(queue, [...jobs.slice(0, -1), { body: count, attempts: Number(attempts) }]);
+    return `${results[1].status} ${results.at(-1).status}`;
+  },
   close: () => client.close(),
 };
 

@@ -105,6 +105,12 @@ def entry(key: str) -> str:
     return f"{found.value.decode()} {found.revision}" if found else "none"
 
 
+def many(queue: str, count: str, attempts: str) -> str:
+    jobs = [kvorum.Job(str(i), id='a"b' if i <= 2 else None) for i in range(1, int(count))]
+    results = client.enqueue_all(queue, [*jobs, kvorum.Job(count, attempts=int(attempts))])
+    return f"{results[1].status} {results[-1].status}"
+
+
 COMMANDS: dict[str, Callable[..., object]] = {
     "follow": follow,
     "register": lambda service, instance, addr, *tags: client.register(service, instance, addr, tags=tags),
@@ -113,6 +119,7 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "work": work,
     "lock": lock,
     "check": lambda name: checks[name](),
+    "many": many,
     "entry": entry,
     "put": lambda key, value, revision, fence=None: client.put(key, value, if_revision=int(revision), fence=fence),
     "delete": lambda key, revision: client.delete(key, if_revision=int(revision)),

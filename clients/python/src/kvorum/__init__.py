@@ -4,6 +4,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING
 
+from ._batch import Enqueued, EnqueueError, Job
 from ._client import Client
 from ._errors import BusyError, ClosedError, ConflictError, Error, LostError, RejectedError, UnavailableError
 from ._folder import Folder
@@ -18,9 +19,12 @@ __all__ = [
     "Client",
     "ClosedError",
     "ConflictError",
+    "EnqueueError",
+    "Enqueued",
     "Entry",
     "Error",
     "Folder",
+    "Job",
     "Lock",
     "LostError",
     "RejectedError",

@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any, overload
 
 from . import _checks, _keys
+from ._batch import Enqueued, Job, enqueue_all
 from ._callbacks import blocking
 from ._folder import Folder
 from ._follower import Follower
@@ -107,6 +108,13 @@ class Client:
         query = {"delay": delay, "attempts": attempts, **identity}
         response = self._transport.send("POST", path_of("queues", queue), query, bytes_of(job))
         return int(json.loads(response.body)["id"])
+
+    def enqueue_all(self, queue: str, jobs: Iterable[bytes | str | Job]) -> list[Enqueued]:
+        """Add any number of jobs in their order, many in each request, and return a result for each.
+
+        The call is not atomic. If any job is refused or uncertain, it raises EnqueueError, whose results say which.
+        """
+        return enqueue_all(self._transport, queue, jobs)
 
     def follow(
         self,

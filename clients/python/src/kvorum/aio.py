@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import Any, TypeVar, overload
 
 from . import _client
+from ._batch import Enqueued, Job
 from ._callbacks import check_callback
 from ._errors import ClosedError, LostError
 from ._folder import Folder
@@ -84,6 +85,10 @@ class Client:
     ) -> int:
         """Add a job, and return its number."""
         return await self._request(partial(self._client.enqueue, queue, job, delay=delay, attempts=attempts, id=id))
+
+    async def enqueue_all(self, queue: str, jobs: Iterable[bytes | str | Job]) -> list[Enqueued]:
+        """Add any number of jobs in their order, and return a result for each."""
+        return await self._request(partial(self._client.enqueue_all, queue, jobs))
 
     async def follow(
         self,

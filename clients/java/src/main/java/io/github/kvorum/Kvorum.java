@@ -356,6 +356,19 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
+     * Adds any number of jobs in their order, many in each request. The call is not atomic.
+     *
+     * @param queue the name of the queue
+     * @param jobs the jobs
+     * @return a result for each job
+     * @throws EnqueueException if any job is refused or uncertain. Its results say which
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public List<Enqueued> enqueueAll(String queue, List<Job> jobs) throws EnqueueException, InterruptedException {
+        return new Batch(transport, queue, jobs).send();
+    }
+
+    /**
      * Passes each version of a folder to the application until {@link #close}, and takes part in its rollouts. Returns once a
      * version is in use.
      *
