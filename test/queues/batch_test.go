@@ -32,7 +32,7 @@ func numbered(count int) (jobs []client.NewJob) {
 }
 
 func TestBatch_KeepsItsOrderAcrossChangesOfLeader(t *testing.T) {
-	cluster.Virtual(t, cluster.Options{Members: 3, RoundTrip: 60 * time.Millisecond}, func(t *testing.T, c *cluster.Cluster) {
+	cluster.Virtual(t, cluster.Options{Members: 3, Distant: true}, func(t *testing.T, c *cluster.Cluster) {
 		const count = 3000
 		u, done := c.User(), make(chan []client.Enqueued)
 		producer := u.Client()

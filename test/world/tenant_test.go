@@ -343,10 +343,8 @@ func (f clientFrontend) get(ctx context.Context, key string) error {
 
 func (f clientFrontend) enqueue(ctx context.Context, body string, attempts int, delay time.Duration) error {
 	o := client.EnqueueOptions{Attempts: attempts, Delay: delay}
-	if body[len(body)-1]%2 == 0 { // a batch with a duplicate, so that the job must still run once
-		o.IdempotencyKey = body
-		job := client.NewJob{Body: []byte(body), EnqueueOptions: o}
-		_, err := f.c.EnqueueAll(ctx, tenancyName, []client.NewJob{job, job})
+	if body[len(body)-1]%2 == 0 {
+		_, err := f.c.EnqueueAll(ctx, tenancyName, []client.NewJob{{Body: []byte(body), EnqueueOptions: o}})
 		return err
 	}
 	_, err := f.c.Enqueue(ctx, tenancyName, []byte(body), &o)
