@@ -813,6 +813,33 @@ paths:
           description: There is no such dead job.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
+  /queues/{name}/jobs:
+    post:
+      operationId: enqueueBatch
+      tags: [queues]
+      summary: Add many jobs
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/QueueBatchRequest'}}}
+      responses:
+        "200":
+          description: The result of each job. Some may have been refused.
+          content: {application/json: {schema: {$ref: '#/components/schemas/QueueBatchResponse'}}}
+        "413":
+          description: There are more than 500 jobs, or more than 512 KiB.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "429":
+          description: A quota is reached.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "507":
+          description: The store is full.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
   /queues/{name}/jobs/{id}:
     get:
       operationId: getJob
@@ -2136,6 +2163,32 @@ components:
       properties:
         duplicate: {type: boolean}
         id: {type: integer, format: int64}
+    QueueBatchJob:
+      type: object
+      properties:
+        attempts: {type: integer, format: int64, description: Attempts after which the job is dead; default 5.}
+        body: {type: string, description: 'The job, if it is text.'}
+        body_base64: {type: string, format: byte, description: 'The job, if it is not.'}
+        delay_seconds: {type: integer, format: int64, description: Time before the job can be taken.}
+        id: {type: string, description: Deduplication ID.}
+        id_ttl_seconds: {type: integer, format: int64, description: How long that ID is remembered; default 600.}
+        max_length: {type: integer, format: int64, description: Refuse it if the queue has this many jobs.}
+    QueueBatchRequest:
+      type: object
+      properties:
+        jobs: {type: array, items: {$ref: '#/components/schemas/QueueBatchJob'}, description: 'Up to 500, whose bodies have up to 512 KiB in all.'}
+    QueueBatchResponse:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: '#/components/schemas/QueueBatchResult'}, description: 'In the order of the jobs. At etcd and earlier versions, it may cover only the first ones: send the others again.'}
+    QueueBatchResult:
+      type: object
+      required: [status]
+      properties:
+        error: {type: string, description: Why it was refused.}
+        id: {type: integer, format: int64, description: 'The number of the job, unless it was refused.'}
+        status: {type: string, description: 'added, duplicate or refused.'}
     QueueCount:
       type: object
       required: [jobs]

@@ -43,7 +43,7 @@ func TestCommands_Exist(t *testing.T) {
 // notOurs are the beginnings of the quotations that only look like flags or commands of kvorum.
 var notOurs = []string{
 	"--proxy=on", "--discovery", "--peers", "--config", // flags of etcd that kvorum lacks
-	"--etcd-servers-overrides", "cp -a", "cp -r", "ls *.db.zst", // other programs
+	"--etcd-servers-overrides", "--preload", "--max-requests", "cp -a", "cp -r", "ls *.db.zst", // other programs
 	"--grpc-keepalive", "--peer-…", // families of flags
 	"lease not found", "lease already exists", "user name is empty", // errors
 }

@@ -70,7 +70,9 @@ func TestBatch_IsOneEntryAndCanBeRepeated(t *testing.T) {
 			t.Errorf("the request has taken %v entries", entries)
 		}
 		u.With("Idempotency-Key", "k").Want(request, body, 200, `[{"status":"duplicate","id":1},{"status":"duplicate","id":2}`)
-		u.Want("GET queues/q/jobs/500", "", 200, "\xff")
+		if got := u.Send("GET queues/q/jobs/500", "").Body; got != "\xff" {
+			t.Errorf("the last job is %q", got)
+		}
 
 		u.Match(request, `{"jobs":[{"max_length":501},{"max_length":501},{}]}`, 200, `"id":501},{"status":"refused","error":".* is full.*"id":502}`)
 		u.Want(request, `{"jobs":[{},`+body[len(`{"jobs":[`):], 413, "500 jobs")
