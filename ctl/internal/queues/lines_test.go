@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	_ "github.com/kvorum/kvorum/internal/testenv"
 )
 
 func FuzzLineReader(f *testing.F) {

@@ -93,7 +93,7 @@ const commands = {
   many: async (queue, count, attempts) => {
     const jobs = Array.from({ length: Number(count) }, (_, i) => ({ body: String(i + 1), id: i < 2 ? 'a"b' : undefined }));
     const results = await client.enqueueAll(queue, [...jobs.slice(0, -1), { body: count, attempts: Number(attempts) }]);
-    return `${results[1].status} ${results.at(-1).status}`;
+    return `${results[1].status} ${results[jobs.length - 1].status}`;
   },
   close: () => client.close(),
 };
