@@ -34,6 +34,38 @@ var (
 )
 
 var mutants = []mutant{
+	// The claims and delays of queues.
+	{
+		name: "a take reports too long a wait",
+		like: "a worker that is cut off keeps running beside its successor",
+		file: "internal/recipe/queue/service.go",
+		edits: []string{
+			`Waited: int64(claim.Began.Sub(began))`,
+			`Waited: int64(claim.Began.Sub(began) + time.Hour)`,
+		},
+		foundBy: []suite{{"test/queues", "^TestWorker_StopsBeforeItsSuccessorStartsWhenCutOff$"}},
+	},
+	{
+		name: "a worker ignores that its claim is gone",
+		like: "a handler never learns that its claim was deleted",
+		file: "internal/recipe/worker/calls.go",
+		edits: []string{
+			`if r.GetGone() {`,
+			`if false && r.GetGone() {`,
+		},
+		foundBy: []suite{{"test/queues", "^TestWorker_StopsWhenItsClaimIsDeleted$"}},
+	},
+	{
+		name: "a new leader ends a delay that has been replaced",
+		like: "after an election, a retried job skips its new delay",
+		file: "internal/recipe/queue/delays.go",
+		edits: []string{
+			`kv.Nested(kv.If(kv.Modified(d.key, d.modified), kv.Delete(d.key)))`,
+			`kv.Delete(d.key)`,
+		},
+		foundBy: []suite{{"internal/recipe/queue", "^TestEndDelays_KeepsTheDelayOfARetry$"}},
+	},
+
 	// Rollouts, by the rules of package release.
 	{
 		name: "a restore keeps the rollouts that it contains",
