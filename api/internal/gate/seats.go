@@ -10,13 +10,14 @@ import (
 // seatsMax is enough to keep the processors and the log busy, while a renewal waits behind only milliseconds of other work.
 const seatsMax = 12
 
-// Seats admits the expensive work that clients do in the background: loads of views, registrations and reports.
+// Seats is a fair semaphore for the expensive work that clients do in the background: loads of views, registrations and reports.
+// A seat is one of its slots, and a turn is a client's request for a slot.
 //
 // After a restart or a change of a folder, all machines have such work at once. Served in order of arrival, it would delay the
 // renewals of running machines until their leases expire, and their new registrations would prolong the overload. Priorities
-// within the member do not help, because most of a request's cost arises before the member knows what it is. So a client asks
-// for a turn before it sends the work, and only a fixed number of turns have a seat at a time. The slower the member is, the
-// longer each takes, and the less new work arrives.
+// within the member do not help, because most of a request's cost arises before the member knows what it is. So a client
+// acquires a slot before it sends the work, and releases it when the work is done. There are only seatsMax slots. The slower the
+// member is, the longer each slot stays occupied, and the less new work arrives.
 //
 // A free seat goes to each waiting Client in rotation, so a user with three machines does not wait behind another's thousands.
 // The zero value is ready for use.

@@ -25,7 +25,9 @@ type knownLeader struct {
 
 type leaderKey struct{}
 
-// PreferLeader returns a context for HTTP requests that other members would forward to the leader.
+// PreferLeader returns a context whose calls go to the leader if it is known and as healthy as the other endpoints. Writes that can
+// be repeated do that anyway; this is for other calls that lead to a write, such as taking a job. It only saves messages between
+// members (see leaderForLocked): every member can serve these calls.
 func PreferLeader(ctx context.Context) context.Context {
 	return context.WithValue(ctx, leaderKey{}, true)
 }

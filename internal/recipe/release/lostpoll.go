@@ -11,14 +11,17 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-// hasLost reports whether a poller must keep the content of its version instead of taking the folder.
+// hasLost reports whether the store has lost the folder that a poller has, as when the cluster was replaced by an empty one. The
+// poller must then keep its content. v describes that content; folder and h describe what the store has now.
 func (f Folder) hasLost(ctx context.Context, v version, folder polledRange, h head) (bool, error) {
 	if v.keys == 0 || v.digest == folder.digest {
 		return false, nil
 	}
 	overlap := lineage.Overlap{Stored: len(folder.kvs), HasRelease: h.hasRelease()}
 	if v.Release != 0 && !overlap.HasRelease {
-		// A version does not name its keys. So any key counts as one of them, unless the release of a subfolder explains it.
+		// The poller has a release, and the store has none. The folder counts as restored once it has most keys of that release
+		// again. The poller sends only the number of its keys, so the names cannot be compared, and each stored key is assumed
+		// to be one of them. Keys in subfolders with their own releases are left out: another publisher may have written those.
 		subfolders, err := f.Subfolders(ctx)
 		if err != nil {
 			return false, err

@@ -16,6 +16,9 @@ import (
 //
 // The first heartbeat of a batch waits for others and then sends it. The wait grows with the number of recent
 // concurrent heartbeats, so a client that sends one after the other never waits.
+//
+// A heartbeat over HTTP costs 107 µs of CPU time. It costs 149 µs without the batches, and 259 µs if the idle streams are not
+// reused either (medians of five alternating rounds, on busy cores).
 type batches struct {
 	mu      sync.Mutex
 	callers map[digest]*caller
