@@ -143,6 +143,55 @@ class Fork(unittest.TestCase):
         self.assertEqual(self.program.wait(PATIENCE), 0)
         self.assertEqual((self.instances(), statuses(self.prefix)), (0, []))
 
+    def test_a_pool_leaves_the_health_check_to_its_parent(self):
+        self.run_program("""
+            parent = os.getpid()
+            def await_change():
+                until(lambda: config["value"] == "new")
+            client.follow(prefix, "m", name, config.update, lambda: os.getpid() == parent)
+            with multiprocessing.get_context("fork").Pool(1) as pool:
+                say("forked")
+                pool.apply(await_change)
+                say("changed")
+                time.sleep(600)
+        """)
+        self.expect("forked")
+        store.put(self.prefix + "value", "new")
+        self.expect("changed")
+        self.assertEqual(until(lambda: set(statuses(self.prefix)) & {"current", "failed"}), {"current"})
+
+    def test_the_orphan_of_a_pool_stops_following(self):
+        self.run_program("""
+            import threading
+            def await_end():
+                until(lambda: threading.active_count() == 1)
+                say("stopped")
+            client.follow(prefix, "m", name, config.update)
+            multiprocessing.get_context("fork").Process(target=await_end).start()
+            os._exit(1)
+        """)
+        self.expect("stopped")
+
+    def test_a_child_of_apply_does_not_apply(self):
+        self.run_program("""
+            import threading
+            def apply(keys):
+                child = multiprocessing.get_context("fork").Process(target=lambda: say(threading.active_count()))
+                child.start()
+                child.join()
+            client.follow(prefix, "m", name, apply)
+        """)
+        self.expect("1")
+
+    def test_a_job_waits_for_the_result_of_a_pool(self):
+        self.run_program("""
+            with multiprocessing.get_context("fork").Pool(1) as pool:
+                client.work(name, lambda job, check: pool.apply_async(int, [job]))
+                time.sleep(600)
+        """)
+        store.enqueue(self.name, "not a number", attempts=1)
+        until(lambda: read("queues/" + self.name)["dead"])
+
     def test_a_childs_own_follow_replaces_the_inherited_one(self):
         self.run_program("""
             calls = []

@@ -1,6 +1,7 @@
 """Makes sure that a callback has done its work when the client acknowledges or confirms that work."""
 
 import inspect
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 
@@ -33,6 +34,9 @@ def blocking(name: str, function: Callable[..., object]) -> Callable[..., object
 def _finish(name: str, result: object) -> object:
     while isinstance(result, Future):
         result = result.result()
+    pools = sys.modules.get("multiprocessing.pool")  # importing it would slow every start
+    if pools and isinstance(result, pools.AsyncResult):
+        return _finish(name, result.get())
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()

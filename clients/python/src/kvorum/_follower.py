@@ -1,3 +1,4 @@
+import os
 import threading
 import time
 import uuid
@@ -31,6 +32,9 @@ class Follower:
 
     Each process of a service has a follower of its own, and the server confirms only what all of them have confirmed. A forked
     child continues with its parent's content. The server does not know it at first, so the parent delays its own confirmation.
+
+    A helper, such as a process of a pool, leaves the health check to its parent, whose threads and children it cannot see. So it
+    stops following when the parent is gone, instead of confirming releases for a dead service.
     """
 
     def __init__(
@@ -57,6 +61,7 @@ class Follower:
         self._sibling = Sibling()
         self._cache = Cache(cache)
         self._started = False
+        self._is_helper = False
         self._base: Content | None = None  # the last content that was applied, and was not a candidate
         self._seen: Content | None = None  # the content that the next poll reports on
         self._in_use = False  # of that content
@@ -79,7 +84,7 @@ class Follower:
         self._sibling.forked()
         self._configured = threading.Event()  # a thread of the parent may have held its lock
         self._configured.set()
-        self._started = True
+        self._started, self._is_helper = True, is_helper()
         if self._changing:
             self._seen, self._base, self._in_use = None, None, False
         return True
@@ -90,6 +95,9 @@ class Follower:
         return False
 
     def _step(self) -> None:
+        if self._is_helper and os.getppid() != self._tasks.parent:
+            log.warning("%s: the parent process has ended; call follow in this one to continue", self._name)
+            raise Finished
         if not self._started:
             self._started = True
             if (failure := failure_of(self._start_from_cache)) is not None:
@@ -171,11 +179,11 @@ class Follower:
                 self._revert()
             return
         self._healthy, self._failure = True, {}
-        if not self._seen.candidate:
+        if not self._seen.candidate and not self._is_helper:
             self._cache.set(self._seen)
 
     def _require_health(self) -> None:
-        if self._health() is False:
+        if not self._is_helper and self._health() is False:
             raise _Unhealthy
 
     def _fail(self, verdict: str, failure: BaseException) -> None:

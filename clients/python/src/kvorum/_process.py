@@ -20,9 +20,11 @@ def process_name() -> str:
 
 
 def is_helper() -> bool:
-    """Return whether multiprocessing has started this process. It ends those without any cleanup, even if all is well."""
-    module = sys.modules.get("multiprocessing")
-    return module is not None and module.parent_process() is not None
+    """Return whether multiprocessing, or Celery's copy of it, has started this process. They end it without any cleanup."""
+    standard, celery = sys.modules.get("multiprocessing"), sys.modules.get("billiard.process")
+    if celery and celery.current_process().name != "MainProcess":
+        return True
+    return standard is not None and standard.parent_process() is not None
 
 
 class Sibling:

@@ -41,7 +41,8 @@ class Tasks:
 
     A forked child has the client's state, but none of the threads that keep it current. So it starts them again, for the tasks
     that can resume. It first waits for FORK seconds, because many children only run another program or serve one request, and
-    then exit without closing the client.
+    then exit without closing the client. A child that a task's own callback has forked does not resume that task: it would run
+    the callback again, and so start a child of its own.
     """
 
     def __init__(self) -> None:
@@ -49,7 +50,7 @@ class Tasks:
         self.crashed = False  # the client closes because the application has failed
         self.last_fork = -float("inf")  # the time.monotonic() at which this process has last forked
         self.pid = os.getpid()
-        self._is_inherited = False
+        self.parent: int | None = None  # the process from which this one has inherited the client
         self._threads: dict[threading.Thread, Task] = {}
         _all.add(weakref.ref(self, _all.discard))
 
@@ -84,14 +85,14 @@ class Tasks:
         """Resume the tasks if this is a new child. Some servers, such as uWSGI, fork without running Python's hooks."""
         if self.pid == os.getpid():
             return
-        self.pid, self._is_inherited = os.getpid(), True
+        self.parent, self.pid = self.pid, os.getpid()
         inherited, self._threads = self._threads, {}
         was_closed, self.closing = self.closing.is_set(), threading.Event()  # a thread of the parent may have held its lock
         if was_closed:
             self.closing.set()
             return
-        for task in inherited.values():
-            if task.resume:
+        for thread, task in inherited.items():
+            if task.resume and thread is not threading.current_thread():
                 self._spawn(task, inherited=True)
 
     def _spawn(self, task: Task, *, inherited: bool) -> None:
@@ -164,7 +165,7 @@ def _enter_child() -> None:
 def _close_inherited() -> None:
     """A child has not asked for the tasks that it inherits, so it need not close their client."""
     for tasks in _snapshot():
-        if tasks._is_inherited:
+        if tasks.parent is not None:
             tasks.close()
 
 
