@@ -27,14 +27,14 @@ class Fork(unittest.TestCase):
         self.program = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=directory.name, start_new_session=True
         )
-        self.addCleanup(self.kill)
+        self.addCleanup(self.kill, self.program)
 
-    def kill(self):
+    def kill(self, program):
         try:
-            os.killpg(self.program.pid, 9)
+            os.killpg(program.pid, 9)
         except ProcessLookupError:
             pass
-        self.program.communicate()
+        program.communicate()
 
     def expect(self, line):
         self.assertEqual(self.program.stdout.readline().strip(), line)
@@ -208,6 +208,28 @@ class Fork(unittest.TestCase):
         self.expect("following")
         store.put(self.prefix + "value", "new")
         self.expect("0")
+
+    def test_the_exit_status_of_a_child_tells_a_crash_from_its_end(self):
+        for ending, status in [("os._exit(0)", "current"), ("sys.exit(1)", "failed")]:
+            with self.subTest(ending):
+                self.run_program(f"""
+                    def apply(keys):
+                        config.update(keys)
+                        time.sleep(2 if keys["value"] == "new" else 0)  # the child ends before it has confirmed that
+                    client.follow(prefix, "m", name, apply)
+                    if not os.fork():
+                        say("forked")
+                        until(lambda: config["value"] == "new")
+                        {ending}
+                    os.wait()
+                    say("ended")
+                    time.sleep(600)
+                """)
+                self.expect("forked")
+                store.put(self.prefix + "value", "new")
+                self.expect("ended")
+                until(lambda: statuses(self.prefix) in (["current"], ["failed"]))
+                self.assertEqual(statuses(self.prefix), [status])
 
     def test_an_uncaught_exception_is_a_crash_despite_atexit(self):
         self.run_program("""

@@ -62,6 +62,7 @@ class Follower:
         self._cache = Cache(cache)
         self._started = False
         self._is_helper = False
+        self._is_new_child = False  # its first poll returns at once, so that it learns whether the server knows siblings
         self._base: Content | None = None  # the last content that was applied, and was not a candidate
         self._seen: Content | None = None  # the content that the next poll reports on
         self._in_use = False  # of that content
@@ -81,10 +82,13 @@ class Follower:
             self._tasks.check_open()
 
     def _resume(self) -> bool:
-        self._sibling.forked()
+        self._sibling.forked(self._tasks.parent)
         self._configured = threading.Event()  # a thread of the parent may have held its lock
         self._configured.set()
         self._started, self._is_helper = True, is_helper()
+        self._is_new_child = True
+        if not self._is_helper:
+            self._tasks.observe_exit()
         if self._changing:
             self._seen, self._base, self._in_use = None, None, False
         return True
@@ -119,8 +123,8 @@ class Follower:
 
     def _poll(self) -> Content:
         self._reported = self._report()
-        is_idle = not self._needs_check()
-        query = {**self._reported, "wait": WAIT if is_idle else 1}
+        is_idle = not self._needs_check() and not self._is_new_child
+        query = {**self._reported, "wait": WAIT if is_idle else 0 if self._is_new_child else 1}
         headers = {**self._sibling.headers(), "Prefer": "return=minimal"}
         try:
             response = self._transport.send("POST", "folder", query, headers=headers, retry_for=BRIEF_RETRY, abortable=is_idle)
@@ -131,6 +135,7 @@ class Follower:
                 raise
             log.warning("keeping the configuration: %s", error)  # the store has lost the folder
             return self._base
+        self._is_new_child = False
         self._sibling.note(response)
         return self._seen if self._seen and not response.body else Content.parse(response.body)
 
@@ -202,6 +207,6 @@ class Follower:
         self._changing = False
 
     def _withdraw(self) -> None:
-        if not self._tasks.crashed and not isinstance(self._fatal, RejectedError):
+        if not self._tasks.crashed and not isinstance(self._fatal, RejectedError) and self._sibling.may_withdraw():
             report = self._reported if self._interrupted else self._report()
             self._transport.send_final("POST", "folder", {**report, "stopping": True}, headers=self._sibling.headers())

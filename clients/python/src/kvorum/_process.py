@@ -32,10 +32,16 @@ class Sibling:
 
     def __init__(self) -> None:
         self._fields = {"host": socket.gethostname(), "id": str(uuid.uuid4())}
+        self._parent: int | None = None  # from which this process has inherited its part
 
-    def forked(self) -> None:
+    def forked(self, parent: int | None) -> None:
         """Become a sibling of the parent."""
+        self._parent = parent
         self._fields.update(id=str(uuid.uuid4()), helper=str(int(is_helper())))
+
+    def may_withdraw(self) -> bool:
+        """Return False in a child unless the server knows siblings. An earlier version would withdraw the parent too."""
+        return self._parent != os.getppid() or "group" in self._fields
 
     def headers(self) -> dict[str, str]:
         return {"Kvorum-Process": urlencode({**self._fields, "name": process_name()}, errors="replace")}

@@ -16,15 +16,21 @@ class Registration:
 
     def start(self, tasks: Tasks) -> None:
         name = f"the registration of {self._path}"
-        tasks.start(Task(name, self._beat, TTL / 3, last=self._withdraw, resume=self._resume, subject=self._subject))
+        tasks.start(
+            Task(name, self._beat, TTL / 3, last=self._withdraw, resume=lambda: self._resume(tasks), subject=self._subject)
+        )
 
     def _beat(self) -> None:
         headers = self._sibling.headers()
         self._sibling.note(self._transport.send("PUT", self._path, self._query, headers=headers, retry_for=BRIEF_RETRY))
 
     def _withdraw(self) -> None:
-        self._transport.send_final("DELETE", self._path, headers=self._sibling.headers())
+        if self._sibling.may_withdraw():
+            self._transport.send_final("DELETE", self._path, headers=self._sibling.headers())
 
-    def _resume(self) -> bool:
-        self._sibling.forked()
-        return not is_helper()  # the orphan of a pool must not keep a dead service listed
+    def _resume(self, tasks: Tasks) -> bool:
+        if is_helper():  # the orphan of a pool must not keep a dead service listed
+            return False
+        self._sibling.forked(tasks.parent)
+        tasks.observe_exit()
+        return True

@@ -1,13 +1,13 @@
 import atexit
 import logging
 import os
-import sys
 import threading
 import time
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from . import _exits
 from ._errors import ClosedError, Error, UnavailableError, describe
 from ._timing import CLOSE, FORK
 
@@ -67,8 +67,8 @@ class Tasks:
     def begin_close(self, cause: BaseException | None) -> None:
         """Tell the tasks to stop. cause is the exception that ends the application, if any."""
         self.notice_fork()
-        if cause is None and not threading.main_thread().is_alive():  # an atexit handler also runs after an uncaught exception
-            cause = getattr(sys, "last_value", None)
+        if cause is None and not threading.main_thread().is_alive():  # an atexit handler also runs after a failure
+            cause = _exits.cause()
         self.crashed = self.crashed or (bool(cause.code) if isinstance(cause, SystemExit) else isinstance(cause, Exception))
         self.closing.set()
 
@@ -94,6 +94,10 @@ class Tasks:
         for thread, task in inherited.items():
             if task.resume and thread is not threading.current_thread():
                 self._spawn(task, inherited=True)
+
+    def observe_exit(self) -> None:
+        """Close the inherited clients at any orderly end of this forked child."""
+        _exits.observe(_close_inherited)
 
     def _spawn(self, task: Task, *, inherited: bool) -> None:
         thread = threading.Thread(target=self._run, args=(task, inherited), name="kvorum: " + task.name, daemon=True)
