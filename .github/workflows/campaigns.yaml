@@ -24,6 +24,7 @@ jobs:
           - .ci/run full && make campaign-tests PACKAGES=./test/crash
           - .ci/run full && make campaign-tests PACKAGES=./test/reference
           - .ci/run full && make campaign-tests PACKAGES="$(go list -tags process ./... | grep -vE '/test/(vm|compat|crash|reference|mutants|world)$' | xargs)"
+          - .ci/run events
           - .ci/run fuzz
           - make packages-reproduce
           - make mutants

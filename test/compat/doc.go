@@ -11,6 +11,9 @@
 // swap, of imports and of standbys also build the releases of etcd 3.5 and 3.6 that
 // have a module in the directory etcd ("make etcd-releases").
 //
+// TestEvents runs such programs through restarts and failures of kvorum and etcd, and
+// compares what their users lose. The full tier does so for Patroni and etcdctl.
+//
 // To record the responses of a real etcd:
 //
 //	KVORUM_TIER=campaign go test -tags process ./test/compat -server PATH -rewrite

@@ -42,11 +42,6 @@ func TestKeysFromPython(t *testing.T) {
 // password.
 func TestPatroni(t *testing.T) {
 	testenv.Campaign(t)
-	patroni := program(t, "patroni")
-	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	if err != nil || len(found) == 0 {
-		t.Skip("PostgreSQL is not installed: apt-get install postgresql")
-	}
 	for api, more := range map[string]string{
 		"etcd": "",
 		// Patroni 3 asks for the members before it logs in. etcd 3.7 refuses this
@@ -57,7 +52,7 @@ func TestPatroni(t *testing.T) {
 			s := process.Start(t, process.Options{Flags: []string{"--enable-v2=true", "--bcrypt-cost=4"}})
 			requireUsers(t, s, "/service/")
 			store := fmt.Sprintf("%s: {host: %q, username: %q, password: %q%s}", api, s.ClientAddr, appUser, appPassword, more)
-			c := &databases{t: t, patroni: patroni, programs: filepath.Dir(found[0]), owner: unprivileged(t), store: store}
+			c := newDatabases(t, store)
 			first, second := c.start("p1"), c.start("p2")
 			primary, standby := c.elect(first, second)
 			c.sql(primary, "create table kept as select generate_series(1, 1000) as n")
@@ -99,6 +94,23 @@ type databases struct {
 	patroni, programs string
 	owner             *syscall.Credential
 	store             string // the part of the configuration for kvorum
+	timing            string // the entries of the configuration for Patroni's times
+}
+
+const initdbPattern = "/usr/lib/postgresql/*/bin/initdb"
+
+// newDatabases skips the test unless Patroni and PostgreSQL are installed.
+func newDatabases(t *testing.T, store string) *databases {
+	t.Helper()
+	patroni := program(t, "patroni")
+	found, err := filepath.Glob(initdbPattern)
+	if err != nil || len(found) == 0 {
+		t.Skip("PostgreSQL is not installed: apt-get install postgresql")
+	}
+	return &databases{
+		t: t, patroni: patroni, programs: filepath.Dir(found[0]), owner: unprivileged(t), store: store,
+		timing: "ttl: 20, loop_wait: 1, retry_timeout: 3",
+	}
 }
 
 type database struct {
@@ -113,12 +125,8 @@ name: %[1]s
 restapi: {listen: "%[2]s", connect_address: "%[2]s"}
 %[3]s
 bootstrap:
-  dcs:
-    ttl: 20
-    loop_wait: 1
-    retry_timeout: 3
-    postgresql: {use_pg_rewind: false, parameters: {max_connections: 10, shared_buffers: 16MB}}
-  initdb: [{encoding: UTF8}, {auth-local: trust}, {auth-host: trust}]
+  dcs: {%[7]s, postgresql: {use_pg_rewind: false, parameters: {max_connections: 10, shared_buffers: 16MB}}}
+  initdb: [{encoding: UTF8}, {auth-local: trust}, {auth-host: trust}, no-sync]
 postgresql:
   listen: "%[4]s"
   connect_address: "%[4]s"
@@ -138,7 +146,7 @@ func (c *databases) start(name string) *database {
 	c.t.Cleanup(func() { os.RemoveAll(dir) })
 	d := &database{rest: port.Free(c.t), sql: port.Free(c.t), log: filepath.Join(dir, "log")}
 	config := filepath.Join(dir, "patroni.yml")
-	want(c.t, os.WriteFile(config, fmt.Appendf(nil, patroniConfig, name, d.rest, c.store, d.sql, dir, c.programs), 0o644))
+	want(c.t, os.WriteFile(config, fmt.Appendf(nil, patroniConfig, name, d.rest, c.store, d.sql, dir, c.programs, c.timing), 0o644))
 	log, err := os.Create(d.log)
 	want(c.t, err)
 	defer log.Close()

@@ -377,11 +377,7 @@ func TestSwap_V2AndAutoTLS(t *testing.T) {
 // Patroni keeps its primary. From version 4.0.6 on it rejects a term below one that it has seen, so the test does too.
 func TestSwap_UnderPatroni(t *testing.T) {
 	testenv.Campaign(t)
-	patroni := program(t, "patroni")
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	if len(found) == 0 {
-		t.Skip("PostgreSQL is not installed: apt-get install postgresql")
-	}
+	nodes := newDatabases(t, "")
 	c := newSwapCluster(t, builds.Etcd(t, "server"), 3)
 	c.run(c.etcd, c.members...)
 	var hosts []string
@@ -396,9 +392,8 @@ func TestSwap_UnderPatroni(t *testing.T) {
 	for name, content := range map[string][]byte{"ca": c.ca.PEM, "cert": pair.Cert, "key": pair.Key} {
 		want(t, errors.Join(os.WriteFile(public+"/"+name, content, 0o644), os.Chmod(public+"/"+name, 0o644)))
 	}
-	store := fmt.Sprintf("etcd3: {hosts: %q, protocol: https, cacert: %s/ca, cert: %[2]s/cert, key: %[2]s/key}",
+	nodes.store = fmt.Sprintf("etcd3: {hosts: %q, protocol: https, cacert: %s/ca, cert: %[2]s/cert, key: %[2]s/key}",
 		strings.Join(hosts[:3], ","), public)
-	nodes := &databases{t: t, patroni: patroni, programs: filepath.Dir(found[0]), owner: unprivileged(t), store: store}
 	primary, standby := nodes.elect(nodes.start("p1"), nodes.start("p2"))
 	const uptime = "select pg_postmaster_start_time(), pg_is_in_recovery()"
 	started, root := nodes.sql(primary, uptime), c.connect("root")

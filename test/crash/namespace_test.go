@@ -4,8 +4,6 @@ package crash
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -16,12 +14,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/netns"
 )
 
 // lan is a network of machines, each of which is a network namespace.
 type lan struct {
 	t      testing.TB
+	bridge *netns.Bridge
 	name   string // prefix of all names in the kernel
 	subnet string // without the last number
 	hosts  string // of all machines: what /etc/hosts contains there
@@ -30,54 +29,15 @@ type lan struct {
 // newLAN skips the test where it cannot make namespaces.
 func newLAN(t testing.TB) *lan {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
-	for _, program := range []string{"ip", "nft"} {
-		if _, err := exec.LookPath(program); err != nil {
-			testenv.Missing(t, "%s is not installed: install the packages iproute2 and nftables", program)
-		}
-	}
-	// No name is used twice: the kernel removes namespaces late, and a killed test leaves them behind.
-	l := &lan{t: t, name: fmt.Sprintf("kv%08x", rand.Uint32()), subnet: reserveSubnet(t), hosts: filepath.Join(t.TempDir(), "hosts")}
+	bridge := netns.NewBridge(t)
+	l := &lan{t: t, bridge: bridge, name: bridge.Name, subnet: bridge.Subnet, hosts: filepath.Join(t.TempDir(), "hosts")}
 	l.resolve(nil)
-	if out, err := exec.Command("ip", "link", "add", l.name, "type", "bridge").CombinedOutput(); err != nil {
-		t.Skipf("this machine permits no bridges: %v: %s", err, out)
-	}
-	t.Cleanup(func() { run(t, "ip", "link", "del", l.name) })
-	run(t, "ip", "address", "add", l.subnet+"254/24", "dev", l.name)
-	run(t, "ip", "link", "set", l.name, "up")
 	return l
-}
-
-// reserveSubnet returns the first three numbers of a subnet that no other test uses, and in which this machine has no
-// address, not even one that a killed test has left behind. The reservation ends with the test or its process.
-func reserveSubnet(t testing.TB) string {
-	t.Helper()
-	for _, number := range rand.Perm(250) {
-		subnet := fmt.Sprintf("198.18.%d.", number)
-		reservation, err := net.Listen("unix", "@kvorum-test-"+subnet)
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { reservation.Close() })
-		addresses, err := net.InterfaceAddrs()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !slices.ContainsFunc(addresses, func(a net.Addr) bool { return strings.HasPrefix(a.String(), subnet) }) {
-			return subnet
-		}
-	}
-	t.Fatal("all subnets of 198.18.0.0/16 are in use: delete the bridges that 'ip link' lists as kv…")
-	return ""
 }
 
 func run(t testing.TB, argv ...string) {
 	t.Helper()
-	if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v: %s", strings.Join(argv, " "), err, out)
-	}
+	netns.Run(t, argv...)
 }
 
 // resolve replaces the names that all machines know.
@@ -101,23 +61,8 @@ type machine struct {
 // machine adds a machine whose address ends with this number.
 func (l *lan) machine(number int) *machine {
 	l.t.Helper()
-	m := &machine{l, fmt.Sprintf("%s-%d", l.name, number), fmt.Sprint(l.subnet, number)}
-	m.create()
-	outside := m.space + "o"
-	run(l.t, "ip", "link", "add", outside, "type", "veth", "peer", "name", "eth0", "netns", m.space)
-	// Connections that wait for a response would keep it for a while.
-	l.t.Cleanup(func() { _ = exec.Command("ip", "link", "del", outside).Run() }) // or the machine is unplugged
-	run(l.t, "ip", "link", "set", outside, "master", l.name, "up")
-	m.run("ip", "address", "add", m.address+"/24", "dev", "eth0")
-	m.run("ip", "link", "set", "eth0", "up")
-	return m
-}
-
-func (m *machine) create() {
-	m.t.Helper()
-	run(m.t, "ip", "netns", "add", m.space)
-	m.t.Cleanup(func() { run(m.t, "ip", "netns", "del", m.space) })
-	m.run("ip", "link", "set", "lo", "up")
+	space, address := l.bridge.Add(number)
+	return &machine{l, space, address}
 }
 
 func (m *machine) run(argv ...string) {
@@ -158,7 +103,7 @@ func (l *lan) behindNAT(number int) *machine {
 	router := l.machine(number)
 	inside := "198.19." + strings.Split(l.subnet, ".")[2] + "."
 	m := &machine{l, fmt.Sprintf("%s-%dn", l.name, number), inside + "2"}
-	m.create()
+	netns.Create(l.t, m.space)
 	m.run("ip", "link", "add", "eth0", "type", "veth", "peer", "name", "eth1", "netns", router.space)
 	m.run("ip", "address", "add", m.address+"/24", "dev", "eth0")
 	m.run("ip", "link", "set", "eth0", "up")

@@ -6,19 +6,14 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/rand"
-	"crypto/rsa"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -29,6 +24,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -54,24 +50,7 @@ func startAPIServer(t *testing.T, endpoints []string) *apiserver {
 
 func launchAPIServer(t testing.TB, endpoints []string, flags ...string) *apiserver {
 	t.Helper()
-	path, err := exec.LookPath("kube-apiserver")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir, address := t.TempDir(), port.Free(t)
-	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := map[string][]byte{
-		"key.pem":    pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}),
-		"tokens.csv": []byte(token + ",admin,admin,system:masters\n"),
-	}
-	for name, data := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	address := port.Free(t)
 	a := &apiserver{
 		url: "https://" + address,
 		client: &http.Client{Transport: &http.Transport{
@@ -79,17 +58,10 @@ func launchAPIServer(t testing.TB, endpoints []string, flags ...string) *apiserv
 			MaxIdleConns:    100, MaxIdleConnsPerHost: 100,
 		}},
 	}
-	cmd := exec.Command(path,
-		"--bind-address=127.0.0.1", "--secure-port="+address[strings.LastIndexByte(address, ':')+1:],
-		"--cert-dir="+dir, "--token-auth-file="+filepath.Join(dir, "tokens.csv"), "--authorization-mode=AlwaysAllow",
-		"--service-account-issuer=https://localhost", "--service-account-key-file="+filepath.Join(dir, "key.pem"),
-		"--service-account-signing-key-file="+filepath.Join(dir, "key.pem"),
-		"--service-cluster-ip-range=10.96.0.0/16", "--endpoint-reconciler-type=none",
-	)
 	if len(endpoints) > 0 {
 		flags = append(flags, "--etcd-servers=http://"+strings.Join(endpoints, ",http://"))
 	}
-	cmd.Args = append(cmd.Args, flags...)
+	cmd := program.APIServer(t, address, token, flags...)
 	cmd.Stdout, cmd.Stderr = &a.output, &a.output
 	a.child = launch.Start(t, cmd)
 	return a
