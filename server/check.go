@@ -43,6 +43,7 @@ type rehearsal struct {
 }
 
 func (r rehearsal) run(ctx context.Context) mistake.Found {
+	r.isRehearsal = true
 	errs := r.prepare(new(metric.Registry), discardLog)
 	errs = append(errs, r.logFiles()...)
 	errs = append(errs, r.ports(ctx)...)
@@ -119,7 +120,7 @@ func (r rehearsal) issuedCredentials() error {
 	s := *r.settings
 	isWanted := func(t config.TLS, port func(*config.Server) config.TLS) bool {
 		hasMore := len(s.CipherSuites) > 0 || t.TrustedCAFile+t.CRLFile+t.ClientCertFile+t.ClientKeyFile != ""
-		return hasCertificate(t) && !isProvided(t) && hasMore && !r.keepsTLS(port)
+		return hasCertificate(t) && !isProvided(t) && hasMore && r.checksTLS(port)
 	}
 	client, peer := isWanted(s.ClientTLS, clientTLS), isWanted(s.PeerTLS, peerTLS)
 	if !client && !peer {
@@ -162,6 +163,9 @@ func (r rehearsal) clusterCA() error {
 	case isMissing && s.PeerTLS.ByDefault && !r.isNew() && !id.Certified && !id.Restored && !s.ClientTLS.Cluster: // it uses no TLS
 		return nil
 	case s.AuthorityFile != "" && (isMissing || r.isNew()):
+		if !r.mayRead(s.AuthorityFile) {
+			return nil
+		}
 		_, err = certificate.ReadAuthority(s.AuthorityFile)
 		return prefixed("--authority-file", err)
 	case isMissing && s.JoinToken != "" && !id.Restored:
@@ -175,7 +179,7 @@ func (r rehearsal) clusterCA() error {
 
 func (r rehearsal) discoveryFiles() error {
 	d := r.settings.Discovery
-	if !r.isNew() || d.Token == "" {
+	if !r.isNew() || d.Token == "" || !r.mayRead(d.CertFile, d.KeyFile, d.CAFile) {
 		return nil
 	}
 	files := tlsfiles.Files{Cert: d.CertFile, Key: d.KeyFile, CA: d.CAFile, Warn: func(error) {}}

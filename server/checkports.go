@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/base/mistake"
+	"github.com/kvorum/kvorum/internal/base/netaddr"
 	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/listen"
 )
@@ -55,6 +56,12 @@ func (a listenAddress) overlaps(b listenAddress) bool {
 	return portA == portB && portA != "0" && portA != "" && (hostA == hostB || isAny(hostA) || isAny(hostB))
 }
 
+// isLost reports whether this machine lacks the IP address.
+func (a listenAddress) isLost() bool {
+	ip, _, _ := net.SplitHostPort(a.name) // a Unix socket has none
+	return net.ParseIP(ip).IsGlobalUnicast() && !netaddr.IsLocal(ip)
+}
+
 // ports tries each socket, except those that a running member would give up for the restart.
 func (r rehearsal) ports(ctx context.Context) (errs []error) {
 	s, all := r.settings, listenAddresses(r.settings)
@@ -74,6 +81,8 @@ func (r rehearsal) ports(ctx context.Context) (errs []error) {
 			if a.name == all[earlier].name {
 				err = mistake.Anywhere(err)
 			}
+		case a.flag != dnsFlag && slices.Contains(held, a) && !a.isLost():
+			// An attempt would fail, and then search all sockets and processes for the holder.
 		default:
 			isHeld := slices.ContainsFunc(held, a.overlaps)
 			if err = r.try(ctx, a, isHeld); errors.Is(err, syscall.EADDRINUSE) {

@@ -38,6 +38,8 @@ type preparation struct {
 	settings *config.Server
 	running  *config.Server // of the member that checks its next start, or nil. Other checks watch its certificates and backups.
 
+	isRehearsal bool // no start follows
+
 	// Set by prepare.
 	api        api.Options
 	archiver   *archiver.Archiver // nil: no automatic backups
@@ -48,8 +50,8 @@ type preparation struct {
 // prepare returns the result of each step.
 func (p *preparation) prepare(metrics *metric.Registry, log *slog.Logger) []error {
 	s := p.settings
-	var apiErr, backupErr, dirErr, clientErr, peerErr, logErr error
-	if t := s.AuthToken; p.running == nil || (!isPipe(t.PrivateKeyFile) && !isPipe(t.PublicKeyFile)) {
+	var apiErr, backupErr, dirErr, clientErr, peerErr, followErr, logErr error
+	if t := s.AuthToken; p.mayRead(t.PrivateKeyFile, t.PublicKeyFile) {
 		p.api, apiErr = apiOptions(s, metrics, log)
 	}
 	if !s.Witness && !p.keeps(func(s *config.Server) any { return s.Backup }) {
@@ -62,13 +64,15 @@ func (p *preparation) prepare(metrics *metric.Registry, log *slog.Logger) []erro
 		logErr = fmt.Errorf("the log of this member is in %s: remove --wal-dir, or move that directory's files to %s while "+
 			"the member is stopped", own, s.WALDir)
 	}
-	if isProvided(s.ClientTLS) && !p.keepsTLS(clientTLS) {
+	if isProvided(s.ClientTLS) && p.checksTLS(clientTLS) {
 		_, clientErr = clientCredentials(s, new(listeners), discardLog)
 	}
-	if isProvided(s.PeerTLS) && !p.keepsTLS(peerTLS) {
+	if isProvided(s.PeerTLS) && p.checksTLS(peerTLS) {
 		_, peerErr = peerCredentials(s, nil, discardLog)
 	}
-	_, followErr := followSource(s, discardLog)
+	if f := s.Follow; p.mayRead(f.CertFile, f.KeyFile, f.CAFile) {
+		_, followErr = followSource(s, discardLog)
+	}
 	return []error{apiErr, backupErr, dirErr, logErr, clientErr, peerErr, followErr, prefixed("--audit-log-file", checkAuditFile(s))}
 }
 
@@ -77,8 +81,16 @@ func (p *preparation) keeps(part func(*config.Server) any) bool {
 	return p.running != nil && reflect.DeepEqual(part(p.running), part(p.settings))
 }
 
-func (p *preparation) keepsTLS(port func(*config.Server) config.TLS) bool {
-	return p.keeps(func(s *config.Server) any { return []any{port(s), s.CipherSuites} })
+// mayRead reports whether files may be read now. A rehearsal leaves pipes to the start: it would wait for them, or drain them.
+func (p *preparation) mayRead(names ...string) bool {
+	return !p.isRehearsal || !slices.ContainsFunc(names, isPipe)
+}
+
+// checksTLS reports whether the TLS settings of a port are to be loaded.
+func (p *preparation) checksTLS(port func(*config.Server) config.TLS) bool {
+	t := port(p.settings)
+	return p.mayRead(t.CertFile, t.KeyFile, t.TrustedCAFile, t.CRLFile, t.ClientCertFile, t.ClientKeyFile) &&
+		!p.keeps(func(s *config.Server) any { return []any{port(s), s.CipherSuites} })
 }
 
 func clientTLS(s *config.Server) config.TLS { return s.ClientTLS }
@@ -109,7 +121,7 @@ func tryEncryption(keys []string) error {
 // isPipe reports whether a file can be read only once.
 func isPipe(name string) bool {
 	info, err := os.Stat(name)
-	return strings.HasPrefix(name, "/dev/") || (err == nil && !info.Mode().IsRegular() && !info.IsDir())
+	return (strings.HasPrefix(name, "/dev/") && !strings.HasPrefix(name, "/dev/shm/")) || (err == nil && !info.Mode().IsRegular() && !info.IsDir())
 }
 
 func checkAuditFile(s *config.Server) error {
