@@ -119,6 +119,8 @@ func (r *reader) call(t *testing.T, route describedRoute, user string) int {
 	body := ""
 	if route.ID == "releaseEdit" {
 		body = fmt.Sprintf(`{"key": %q}`, base64.StdEncoding.EncodeToString([]byte("/FOLDER/a")))
+	} else if route.ID == "enqueueBatch" {
+		body = `{"jobs": [{}]}`
 	}
 	address := "http://" + r.server.ClientAddr + "/api/v1" + path + "?" + query.Encode()
 	request, err := http.NewRequestWithContext(t.Context(), route.method, address, strings.NewReader(body))

@@ -26,6 +26,8 @@ func TestCommands_Run(t *testing.T) {
 		name := strings.TrimPrefix(document, "../../docs/")
 		if name == "etcd/v2-api.md" || name == "guides/concepts.md" || slices.Contains(guides, name) {
 			continue // TestCurl, TestTutorial and TestGuides compare what their commands print
+		} else if name == "guides/frameworks.md" {
+			continue // its servers run until they are interrupted; TestFrameworks in test/clients runs them
 		}
 		text := read(t, document)
 		if document == "../../README.md" {
