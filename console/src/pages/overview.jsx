@@ -61,7 +61,7 @@ function Verdict({ cluster, problems }) {
   );
 }
 
-/** Members side by side, those that work first. The quorum is a number of any voters, so it stands below them and not between them. */
+/** Members side by side, those that work first. Any voters can form the quorum, so its size stands below them. */
 function Quorum({ cluster }) {
   const { voters, working, needed } = cluster;
   const members = cluster.members.toSorted((a, b) => b.voter - a.voter || works(b) - works(a));
