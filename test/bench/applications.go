@@ -1,14 +1,9 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,9 +25,10 @@ type application struct {
 	name, what string
 	secure     bool
 	proxied    bool
+	shared     bool // all users have one client
 	roundTrip  time.Duration
 
-	programs [columns]string // that play the users; set by prepare
+	programs [columns]string // that play the users; set by build
 }
 
 // applicationSections measures what applications do, through the Go client of each store.
@@ -40,12 +36,13 @@ func applicationSections(o options) (all []*section) {
 	uses, _ := parseUses(o.uses) // options.validate reports the error
 	for _, a := range []*application{
 		{name: "apps", what: "users with one call each"},
+		{name: "apps-shared", what: "users that share one client", shared: true},
 		{name: "apps-secure", what: "users with mTLS and permissions", secure: true},
 		{name: "apps-proxy", what: "users behind kvorum's proxy", proxied: true},
 		{name: "apps-distant", what: "users with a round trip of 20 ms", roundTrip: 20 * time.Millisecond},
 	} {
 		s := &section{
-			Name: a.name, What: a.what, in: applicationGroup, members: 3, repeated: true, prepare: a.prepare,
+			Name: a.name, What: a.what, in: applicationGroup, members: 3, repeated: true, build: a.build, prepare: a.prepare,
 			mutual: a.secure, alone: a.proxied, zooKeeper: !a.secure && !o.tls,
 		}
 		for _, u := range uses {
@@ -56,27 +53,32 @@ func applicationSections(o options) (all []*section) {
 	return all
 }
 
-func (a *application) prepare(ctx context.Context, h *target) (err error) {
-	if h.isZooKeeper() {
-		return a.prepareZooKeeper(ctx, h)
+// build builds the program that plays the users of a product.
+func (a *application) build(ctx context.Context, o options, p product) (err error) {
+	if !p.isZooKeeper() {
+		a.programs[p.column], err = buildClients(ctx, p, o.programs, usersSource)
+		return err
 	}
-	a.programs[h.column], err = buildClients(ctx, h.product, filepath.Dir(h.dir), usersSource)
-	if err == nil && a.secure {
-		err = h.addCertificateUser(ctx)
-	}
-	return err
-}
-
-// prepareZooKeeper builds ZooKeeper's users, and runs them until the JVM has compiled its hot paths.
-func (a *application) prepareZooKeeper(ctx context.Context, h *target) error {
 	root, err := moduleRoot()
 	if err != nil {
 		return err
 	}
-	a.programs[h.column] = filepath.Join(filepath.Dir(h.dir), "users-zookeeper")
-	if err := compile(ctx, a.programs[h.column], filepath.Join(root, "test", "bench", "zookeeper"), "."); err != nil {
-		return err
+	a.programs[p.column] = filepath.Join(o.programs, "users-zookeeper")
+	return compile(ctx, a.programs[p.column], filepath.Join(root, "test", "bench", "zookeeper"), ".")
+}
+
+func (a *application) prepare(ctx context.Context, h *target) error {
+	switch {
+	case h.isZooKeeper():
+		return a.warmUp(ctx, h)
+	case a.secure:
+		return h.addCertificateUser(ctx)
 	}
+	return nil
+}
+
+// warmUp runs ZooKeeper's users until the JVM has compiled its hot paths.
+func (a *application) warmUp(ctx context.Context, h *target) error {
 	progress("warming up %s", h.name)
 	warmUp := []string{driver.Put, driver.Get, driver.Enqueue, driver.Contend, driver.Lock}
 	for _, operation := range warmUp {
@@ -89,7 +91,7 @@ func (a *application) prepareZooKeeper(ctx context.Context, h *target) error {
 }
 
 func (a *application) measure(ctx context.Context, h *target, u use) ([]measure, error) {
-	if u.isHTTP() && h.isZooKeeper() {
+	if u.isHTTP() && h.isZooKeeper() || u.operation == driver.Batch && (h.isZooKeeper() || h.isEtcd()) {
 		return nil, nil
 	}
 	if u.isHTTP() && h.isEtcd() && a.secure {
@@ -131,47 +133,27 @@ func (a *application) run(
 ) ([]measure, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*duration+usersGrace)
 	defer cancel()
-	users := exec.CommandContext(ctx, a.programs[h.column], "-operation", u.operation, "-users", fmt.Sprint(u.users),
-		"-endpoints", strings.Join(endpoints, ","), "-value", fmt.Sprint(h.o.value), "-duration", duration.String())
+	command := []string{
+		a.programs[h.column], "-operation", u.operation, "-users", fmt.Sprint(u.users), fmt.Sprint("-shared=", a.shared),
+		"-endpoints", strings.Join(endpoints, ","), "-value", fmt.Sprint(h.o.value), "-duration", duration.String(),
+	}
 	if h.isEtcd() {
-		users.Args = append(users.Args, "-etcd")
+		command = append(command, "-etcd")
 	}
 	if h.secure != nil {
-		users.Args = append(users.Args, "-cert", h.secure.certFile, "-key", h.secure.keyFile)
+		command = append(command, "-cert", h.secure.certFile, "-key", h.secure.keyFile)
 	}
-	var log bytes.Buffer
-	users.Env, users.Stderr = plainEnvironment(), &log
-	output, err := users.StdoutPipe()
-	if err == nil {
-		err = users.Start()
-	}
+	r, err := runUsers(ctx, h, command, cpu)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%v: %w", u, err)
 	}
-	result, used, err := readResult(output, cpu)
-	if err := errors.Join(err, users.Wait()); err != nil {
-		return nil, fmt.Errorf("%v: %w: %s", u, err, &log)
+	measures := []measure{
+		{name: u.String(), unit: perSecond, value: float64(r.Operations) / r.Elapsed.Seconds()},
+		durationMeasure(u.String()+", servers' CPU", r.serverCPU/time.Duration(r.Operations)),
+		durationMeasure(u.String()+", client's CPU", r.clientCPU/time.Duration(r.Operations)),
 	}
-	return []measure{
-		{name: u.String(), unit: perSecond, value: float64(result.Operations) / result.Elapsed.Seconds()},
-		durationMeasure(u.String()+", p99", result.P99),
-		durationMeasure(u.String()+", slowest", result.Slowest),
-		durationMeasure(u.String()+", servers' CPU", used/time.Duration(max(1, result.Operations))),
-	}, nil
-}
-
-// readResult follows the output of the users, and returns the servers' CPU time during their measurement too.
-func readResult(output io.Reader, cpu func() (time.Duration, error)) (r driver.Result, used time.Duration, _ error) {
-	lines := bufio.NewScanner(output)
-	if !lines.Scan() || lines.Text() != driver.Measuring {
-		return r, 0, errors.New("the users have not started")
+	if h.o.pair { // latencies mean little while two clusters compete, and only a pair has new members for each load
+		return append(measures, measure{name: u.String() + ", a member's memory", unit: byteCount, value: r.memory.anonymous}), nil
 	}
-	before, beforeErr := cpu()
-	if !lines.Scan() || lines.Text() != driver.Measured {
-		return r, 0, errors.New("the users have ended early")
-	}
-	after, afterErr := cpu()
-	lines.Scan()
-	err := errors.Join(beforeErr, afterErr, json.Unmarshal(lines.Bytes(), &r))
-	return r, after - before, err
+	return append(measures, durationMeasure(u.String()+", p99", r.P99), durationMeasure(u.String()+", slowest", r.Slowest)), nil
 }

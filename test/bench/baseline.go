@@ -2,25 +2,31 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 )
 
-// baselineProduct returns the other version of kvorum that --baseline names: a program, or a commit, which it builds.
+// baselineProduct returns the other version of kvorum that --baseline names: a program, or a commit or a source directory, which it
+// builds in dir. It builds a copy of the source, because buildClients changes it.
 func baselineProduct(ctx context.Context, kvorum product, version, root, dir string) (product, error) {
 	p := kvorum
 	p.name, p.column, p.binary = baselineName, baselineColumn, version
 	if _, err := exec.LookPath(version); err == nil {
 		return p, nil
 	}
-	source, archive := filepath.Join(dir, "source"), filepath.Join(dir, "source.tar")
-	out, err := exec.CommandContext(ctx, "git", "-C", root, "archive", "--output="+archive, "--end-of-options", version).CombinedOutput()
-	if err != nil {
-		return p, fmt.Errorf("--baseline %s is neither a program nor a commit: %w: %s", version, err, out)
+	source, archive := filepath.Join(dir, "baseline-source"), filepath.Join(dir, "baseline-source.tar")
+	defer os.Remove(archive)
+	pack := exec.CommandContext(ctx, "git", "-C", root, "archive", "--output="+archive, "--end-of-options", version)
+	if _, err := os.Stat(filepath.Join(version, "go.mod")); err == nil {
+		pack = exec.CommandContext(ctx, "tar", "-cf", archive, "-C", version, "--exclude=./.git", "--exclude=./bin", ".")
 	}
-	if err := os.Mkdir(source, 0o700); err != nil {
+	if out, err := pack.CombinedOutput(); err != nil {
+		return p, fmt.Errorf("--baseline %s is not a program, a commit or a source directory: %w: %s", version, err, out)
+	}
+	if err := errors.Join(os.RemoveAll(source), os.Mkdir(source, 0o700)); err != nil {
 		return p, err
 	}
 	if out, err := exec.CommandContext(ctx, "tar", "-xf", archive, "-C", source).CombinedOutput(); err != nil {

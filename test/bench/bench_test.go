@@ -149,7 +149,6 @@ func TestProcessCPU(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The kernel counts in steps of 10 ms.
 	for deadline := time.Now().Add(time.Minute); ; {
 		now, err := cputime.Of(os.Getpid())
 		if err != nil {

@@ -17,14 +17,15 @@ type target struct {
 	keys load.Keys
 	hot  load.Keys // few keys that are written repeatedly
 
-	round int // of a repeated step
+	round      int    // of a repeated step
+	awaitOther func() // with --pair: returns once the other version is ready to be measured too
 }
 
 func newTarget(o options, s *server) *target {
 	keys := load.Keys{Count: o.big}
 	hot := keys
 	hot.Bytes, hot.Count = 24, max(o.big/100, 1)
-	return &target{server: s, o: o, keys: keys, hot: hot}
+	return &target{server: s, o: o, keys: keys, hot: hot, awaitOther: func() {}}
 }
 
 func bigSection(o options) *section {

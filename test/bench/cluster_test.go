@@ -3,6 +3,7 @@
 package main
 
 import (
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -111,5 +112,25 @@ func TestLarge_SurvivesEachOperation(t *testing.T) {
 	added := slices.DeleteFunc(urls(h.all()), func(url string) bool { return slices.Contains(first, url) })
 	if len(h.all()) != 3 || len(added) != 1 {
 		t.Errorf("the members were %v, and are %v", first, urls(h.all()))
+	}
+}
+
+func TestPair_MeasuresBothVersions(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	o := options{pair: true, alone: true, uses: "update:2,batch,job:2", rounds: 1, seconds: 0.1, value: 10, programs: t.TempDir()}
+	kvorum := product{name: "kvorum", binary: process.Binary(t)}
+	baseline := product{name: baselineName, column: baselineColumn, binary: kvorum.binary}
+	s := applicationSections(o)[0]
+	if err := s.compare(t.Context(), o, [2]product{kvorum}, &baseline, t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+	if len(s.Figures) != 3*4 {
+		t.Errorf("want a rate, two CPU times and the memory for each use, got:%s", s.markdown("kvorum", ""))
+	}
+	for _, f := range s.Figures {
+		if ratio, _ := f.pairedRatio(); !(ratio > 0) || math.IsInf(ratio, 0) {
+			t.Errorf("%s has the ratio %v: %v", f.Name, ratio, f.Rounds)
+		}
 	}
 }

@@ -100,7 +100,7 @@ func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err e
 	return f, nil
 }
 
-// buildClients builds the program in source. That of a baseline gets its client if it was given as a commit.
+// buildClients builds the program in source. That of a baseline gets its client unless it was given as a program.
 func buildClients(ctx context.Context, p product, dir, source string) (binary string, _ error) {
 	root, err := moduleRoot()
 	if err != nil {

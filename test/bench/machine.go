@@ -55,6 +55,9 @@ func describe(root, dir string, products [2]product) (machine, error) {
 		return m, fmt.Errorf("fdatasync: %w", err)
 	}
 	for i, line := range []*string{&m.Kvorum, &m.Etcd} {
+		if products[i].binary == "" {
+			continue // it does not run
+		}
 		version, err := exec.Command(products[i].binary, "--version").Output()
 		if err != nil {
 			return m, fmt.Errorf("version of %s: %w", products[i].binary, err)

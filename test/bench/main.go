@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,6 +65,8 @@ type options struct {
 
 	uses      string
 	zooKeeper string
+	pair      bool
+	programs  string
 }
 
 // validate checks the flags whose mistakes would show only late in a run.
@@ -77,6 +80,8 @@ func (o options) validate() error {
 		return fmt.Errorf("--size must be above 0 and at most %d", largeSizeMax)
 	case o.trace != "" && o.page != "":
 		return errors.New("--trace slows the servers, so it cannot be combined with --page")
+	case o.pair && (o.baseline == "" || o.page != ""):
+		return errors.New("--pair requires --baseline, and cannot be combined with --page")
 	}
 	_, err := parseUses(o.uses)
 	return err
@@ -140,7 +145,7 @@ func parse() options {
 	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
 	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large and data-standby measure puts; a fleet idles for a third of it, and ZooKeeper warms up for all of it")
 	flag.DurationVar(&o.searchTime, "search", 0, "time limit of that search for each server; default: none")
-	flag.StringVar(&o.baseline, "baseline", "", "path or commit of another version of kvorum, which runs too in loads of several steps")
+	flag.StringVar(&o.baseline, "baseline", "", "program, commit or source directory of another version of kvorum, which runs too in loads of several steps")
 	flag.BoolVar(&o.busy, "busy", false, "print tables even if other processes used over a tenth of the cores; pages and charts never get them")
 	flag.StringVar(&o.trace, "trace", "", "directory for execution traces of the longest writes and CPU profiles, for nodes, stalls and large")
 	flag.StringVar(&o.kubernetes, "kubernetes", "1.37", "version of the API servers that nodes and stalls simulate: 1.37 or 1.38")
@@ -148,6 +153,8 @@ func parse() options {
 	flag.Float64Var(&o.size, "size", 1, "gigabytes of objects for large and replace")
 	flag.StringVar(&o.uses, "uses", "", "operations for group "+applicationGroup+", each with an optional number of users, such as put,lock:32; default: all")
 	flag.StringVar(&o.zooKeeper, "zookeeper", zooKeeperJar, "path of ZooKeeper's JAR file, for group "+applicationGroup+"; empty: leave it out")
+	flag.BoolVar(&o.pair, "pair", false, "run kvorum and the baseline at the same moment, to resolve small differences; for group "+applicationGroup)
+	flag.StringVar(&o.programs, "programs", "", "directory that keeps the built programs, so that the next run builds only what has changed")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "bench: unknown argument %q\n", flag.Arg(0))
@@ -166,6 +173,9 @@ func parse() options {
 		o.rounds, o.seconds, o.keys, o.big, o.clients, o.fails = 1, 0.5, 10_000, 20_000, 2000, 5
 		o.nodes, o.step, o.searchTime = 100, 2*time.Second, 10*time.Second
 		o.size, o.machines, o.busy = 0.02, 40, true
+	}
+	if o.pair {
+		o.only, o.uses, o.alone, o.busy = cmp.Or(o.only, "apps"), cmp.Or(o.uses, pairUses), true, true
 	}
 	return o
 }
@@ -189,6 +199,10 @@ func bench(ctx context.Context, o options) error {
 	if o.baseline != "" && (len(chosen) > 0 || o.peers) {
 		return errors.New("--baseline requires loads of several steps, such as --only headline; for the others, give that program as --etcd")
 	}
+	onlyApplications := len(chosen) == 0 && !slices.ContainsFunc(long, func(s *section) bool { return s.in != applicationGroup })
+	if o.pair && !onlyApplications {
+		return errors.New("--pair requires loads of the group " + applicationGroup)
+	}
 	if o.trace != "" {
 		if err := os.MkdirAll(o.trace, 0o755); err != nil {
 			return err
@@ -202,6 +216,12 @@ func bench(ctx context.Context, o options) error {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
+	if o.programs, err = filepath.Abs(cmp.Or(o.programs, dir)); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(o.programs, 0o755); err != nil {
+		return err
+	}
 	root, err := moduleRoot()
 	if err != nil {
 		return err
@@ -212,7 +232,7 @@ func bench(ctx context.Context, o options) error {
 	}
 	var baseline *product
 	if o.baseline != "" {
-		p, err := baselineProduct(ctx, products[kvorumColumn], o.baseline, root, dir)
+		p, err := baselineProduct(ctx, products[kvorumColumn], o.baseline, root, o.programs)
 		if err != nil {
 			return err
 		}
@@ -226,7 +246,7 @@ func bench(ctx context.Context, o options) error {
 		{&o.benchmark, "benchmark", etcdToolName, "go.etcd.io/etcd/v3/tools/benchmark"},
 	} {
 		if *tool.path == "" && slices.ContainsFunc(long, func(s *section) bool { return s.Name == tool.load }) {
-			*tool.path = filepath.Join(dir, tool.name)
+			*tool.path = filepath.Join(o.programs, tool.name)
 			if err := compile(ctx, *tool.path, etcdModule(root), tool.source); err != nil {
 				return err
 			}
@@ -237,6 +257,9 @@ func bench(ctx context.Context, o options) error {
 	if r.Machine, err = describe(root, dir, products); err != nil {
 		return err
 	}
+	if o.pair {
+		r.Machine.Etcd = o.baseline
+	}
 	r.Members = o.members
 	r.Names = [2]string{products[0].name, products[1].name}
 	progress("%v", r.Machine)
@@ -244,8 +267,10 @@ func bench(ctx context.Context, o options) error {
 		return comparePeers(ctx, o, products, r.Machine, root, dir)
 	}
 	docs.setMachine(r.Machine, o)
-	if r.Floor, err = measureFloor(ctx, o); err != nil {
-		return err
+	if !onlyApplications { // they do not use the minimal client
+		if r.Floor, err = measureFloor(ctx, o); err != nil {
+			return err
+		}
 	}
 	for _, c := range chosen {
 		if ctx.Err() != nil {
@@ -401,13 +426,16 @@ func build(ctx context.Context, o options, root, dir string) ([2]product, error)
 		{etcdModule(root), "go.etcd.io/etcd/server/v3"},
 	} {
 		p := &products[i]
+		if p.column == etcdColumn && o.pair {
+			continue
+		}
 		if p.binary != "" {
 			if _, err := exec.LookPath(p.binary); err != nil {
 				return products, err
 			}
 			continue
 		}
-		p.binary = filepath.Join(dir, p.name)
+		p.binary = filepath.Join(o.programs, p.name)
 		if err := compile(ctx, p.binary, from.folder, from.source); err != nil {
 			return products, err
 		}

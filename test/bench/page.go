@@ -60,7 +60,7 @@ func (p *pageSet) setMachine(m machine, o options) {
 	command := "go run ./test/bench"
 	flag.Visit(func(f *flag.Flag) {
 		// Local paths mean nothing to a reader, and --only repeats a part of a run.
-		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "benchmark", "dir", "only", "json", "baseline", "busy"}, f.Name) {
+		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "benchmark", "dir", "only", "json", "baseline", "busy", "programs"}, f.Name) {
 			command += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})

@@ -123,8 +123,11 @@ func (r *report) markdown() string {
 	for line := range strings.Lines(r.Machine.String()) {
 		fmt.Fprintf(&b, "    %s", line)
 	}
-	fmt.Fprintf(&b, "\n\nFloor, a server that stores nothing: %.0f/s, %.1f µs of CPU for the client and %.1f µs for the server.\n",
-		r.Floor.Rate, r.Floor.ClientCPU, r.Floor.ServerCPU)
+	b.WriteByte('\n')
+	if r.Floor.Rate > 0 {
+		fmt.Fprintf(&b, "\nFloor, a server that stores nothing: %.0f/s, %.1f µs of CPU for the client and %.1f µs for the server.\n",
+			r.Floor.Rate, r.Floor.ClientCPU, r.Floor.ServerCPU)
+	}
 
 	for _, s := range r.Sections {
 		if s.group() == headlineGroup {
@@ -164,6 +167,9 @@ func (r *report) markdown() string {
 func (s *section) markdown(a, z string) string {
 	if s.Grows != "" {
 		return fmt.Sprintf("%s\n%s:\n\n%s", othersLine(s.Others), s.What, s.lines())
+	}
+	if s.Paired {
+		return s.pairedMarkdown(a)
 	}
 	figures := table{{s.What, a, z, a + " / " + z, "goal"}}
 	withZooKeeper, withBaseline := s.hasColumn(zooKeeperColumn), s.hasColumn(baselineColumn)

@@ -18,6 +18,8 @@ type section struct {
 	// Others is the share of all cores that other processes used during the steps, for the server that had the largest.
 	Others float64 `json:"others"`
 
+	Paired bool `json:"paired,omitempty"` // kvorum and the baseline ran at the same moment
+
 	steps   []step
 	v2      bool // use the version of etcd with the v2 API
 	alone   bool // do not run etcd
@@ -31,6 +33,9 @@ type section struct {
 	wrappers [][]string // as in product
 
 	zooKeeper bool // run ZooKeeper wherever etcd runs
+
+	// build runs once with each product, before its servers start. It may be nil.
+	build func(context.Context, options, product) error
 
 	// prepare runs once with each server, before the steps. It may be nil.
 	prepare func(context.Context, *target) error
@@ -186,6 +191,16 @@ func (s *section) compare(ctx context.Context, o options, products [2]product, b
 			chosen = append(chosen, product{name: zooKeeperName, column: zooKeeperColumn, binary: o.zooKeeper})
 		}
 	}
+	for _, p := range chosen {
+		if s.build != nil {
+			if err := s.build(ctx, o, p); err != nil {
+				return err
+			}
+		}
+	}
+	if o.pair {
+		return s.runPaired(ctx, o, dir, chosen)
+	}
 	rounds := 1
 	if s.repeated {
 		rounds = o.rounds
@@ -207,29 +222,12 @@ func (s *section) run(ctx context.Context, o options, dir string, products []pro
 	var targets []*target
 	var servers []*server
 	for _, p := range products {
-		p.mutual, p.wrappers = s.mutual, s.wrappers
-		if o.trace != "" && !p.isEtcd() {
-			p.flags = append(slices.Clone(p.flags), "--enable-pprof")
-		}
-		if !o.tls && !s.mutual {
-			p.secure = nil
-		}
-		members := max(1, s.members)
-		if s.cluster {
-			members = o.members
-		}
-		own, err := newServer(ctx, p, dir, members)
+		h, err := s.start(ctx, o, dir, p)
 		if err != nil {
 			return err
 		}
-		defer own.remove()
-		h := newTarget(o, own)
-		targets, servers = append(targets, h), append(servers, own)
-		if s.prepare != nil {
-			if err := s.prepare(ctx, h); err != nil {
-				return fmt.Errorf("prepare %s: %w", p.name, err)
-			}
-		}
+		defer h.server.remove()
+		targets, servers = append(targets, h), append(servers, h.server)
 	}
 	others := make([]othersMeter, len(targets))
 	defer func() {
@@ -253,18 +251,50 @@ func (s *section) run(ctx context.Context, o options, dir string, products []pro
 				if err != nil {
 					return fmt.Errorf("%s of %s: %w", s.Name, targets[i].name, err)
 				}
-				for _, m := range measures {
-					if (s.alone || o.alone) && m.goal != nil && m.goal.Of != ofKvorum {
-						m.goal = nil // it compares both
-					}
-					f := s.figure(number, m)
-					f.add(targets[i].column, m.value)
-					progress("%-15s %-7s %s %s: %s", s.Name, targets[i].name, f.At, f.Name, m.show())
-				}
+				s.record(o, number, targets[i].product, measures)
 			}
 		}
 	}
 	return nil
+}
+
+// start starts and prepares a cluster of a product. The caller must remove it.
+func (s *section) start(ctx context.Context, o options, dir string, p product) (*target, error) {
+	p.mutual, p.wrappers = s.mutual, s.wrappers
+	if o.trace != "" && !p.isEtcd() {
+		p.flags = append(slices.Clone(p.flags), "--enable-pprof")
+	}
+	if !o.tls && !s.mutual {
+		p.secure = nil
+	}
+	members := max(1, s.members)
+	if s.cluster {
+		members = o.members
+	}
+	own, err := newServer(ctx, p, dir, members)
+	if err != nil {
+		return nil, err
+	}
+	h := newTarget(o, own)
+	if s.prepare != nil {
+		if err := s.prepare(ctx, h); err != nil {
+			own.remove()
+			return nil, fmt.Errorf("prepare %s: %w", p.name, err)
+		}
+	}
+	return h, nil
+}
+
+// record adds the measures of one round of a step with a product.
+func (s *section) record(o options, step int, p product, measures []measure) {
+	for _, m := range measures {
+		if (s.alone || o.alone) && m.goal != nil && m.goal.Of != ofKvorum {
+			m.goal = nil // it compares both
+		}
+		f := s.figure(step, m)
+		f.add(p.column, m.value)
+		progress("%-15s %-7s %s %s: %s", s.Name, p.name, f.At, f.Name, m.show())
+	}
 }
 
 // figure returns the figure of a step's measure, and adds it if it is new.

@@ -16,7 +16,8 @@ type use struct {
 }
 
 var operations = []string{
-	driver.Put, driver.Get, driver.Lock, driver.Contend, driver.Enqueue, driver.Job, driver.HTTPPut, driver.HTTPGet,
+	driver.Put, driver.Get, driver.Update, driver.Lock, driver.Contend, driver.Enqueue, driver.Batch, driver.Job,
+	driver.HTTPPut, driver.HTTPGet,
 }
 
 func (u use) String() string {
@@ -42,6 +43,8 @@ func parseUses(text string) (all []use, _ error) {
 			return nil, fmt.Errorf("--uses: %q is not one of %s", operation, strings.Join(operations, ", "))
 		case !hasCount && operation == driver.Contend:
 			all = append(all, use{operation, 10}, use{operation, 150})
+		case !hasCount && operation == driver.Batch:
+			all = append(all, use{operation, 1})
 		case !hasCount:
 			all = append(all, use{operation, 1}, use{operation, 32}, use{operation, 300})
 		case err != nil || users < 1:

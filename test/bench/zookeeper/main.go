@@ -20,30 +20,44 @@ var public = zk.WorldACL(zk.PermAll)
 
 func main() { driver.Main(connect) }
 
+type client struct{ *zk.Conn }
+
+func connect(_ string, endpoints []string) (driver.Client, error) {
+	member := strings.TrimPrefix(endpoints[0], "http://")
+	conn, _, err := zk.Connect([]string{member}, 40*time.Second, zk.WithLogInfo(false))
+	return client{conn}, err
+}
+
 type user struct {
 	conn  *zk.Conn
 	path  string
 	value []byte
 }
 
-func connect(d driver.User) (func() error, func(), error) {
-	member := strings.TrimPrefix(d.Endpoints[0], "http://")
-	conn, _, err := zk.Connect([]string{member}, 40*time.Second, zk.WithLogInfo(false))
-	if err != nil {
-		return nil, nil, err
-	}
-	u := user{conn, "/" + d.Name, d.Value}
-	do := map[string]func() error{
-		driver.Put: u.put, driver.Get: u.get, driver.Lock: u.lock, driver.Contend: u.lock, driver.Enqueue: u.enqueue, driver.Job: u.job,
+func (c client) Prepare(d driver.User) (func() error, error) {
+	u := user{c.Conn, "/" + d.Name, d.Value}
+	call := map[string]func() error{
+		driver.Put: u.put, driver.Get: u.get, driver.Update: u.updater(), driver.Lock: u.lock, driver.Contend: u.lock,
+		driver.Enqueue: u.enqueue, driver.Job: u.job,
 	}[d.Operation]
-	if do == nil {
-		return nil, nil, fmt.Errorf("unknown operation %q", d.Operation)
+	if call == nil {
+		return nil, fmt.Errorf("unknown operation %q", d.Operation)
 	}
-	_, err = conn.Create(u.path, u.value, zk.FlagPersistent, public)
+	_, err := c.Create(u.path, u.value, zk.FlagPersistent, public)
 	if errors.Is(err, zk.ErrNodeExists) {
 		err = nil
 	}
-	return do, conn.Close, err
+	return call, err
+}
+
+// updater returns a call that sets the value unless another user has changed it.
+func (u user) updater() func() error {
+	var version int32
+	return func() error {
+		_, err := u.conn.Set(u.path, u.value, version)
+		version++
+		return err
+	}
 }
 
 func (u user) put() error {

@@ -6,28 +6,40 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 
 	"github.com/kvorum/kvorum/test/bench/internal/users/driver"
 )
 
-// httpUser connects a user of /api/v1/kv, or of etcd's JSON gateway. It has one HTTP/1.1 connection.
-func httpUser(u driver.User, trust *tls.Config, isEtcd bool) (func() error, func(), error) {
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: trust}}
+// httpClient uses /api/v1/kv, or etcd's JSON gateway. It has an HTTP/1.1 connection for each user.
+type httpClient struct {
+	conns    *http.Client
+	endpoint string
+	isEtcd   bool
+}
+
+func newHTTPClient(endpoint string, trust *tls.Config, isEtcd bool) httpClient {
+	return httpClient{&http.Client{Transport: &http.Transport{TLSClientConfig: trust, MaxIdleConnsPerHost: math.MaxInt}}, endpoint, isEtcd}
+}
+
+func (c httpClient) Close() { c.conns.CloseIdleConnections() }
+
+func (c httpClient) Prepare(u driver.User) (func() error, error) {
 	sender := func(method, path string, body []byte) func() error {
-		return func() error { return send(c, method, u.Endpoints[0]+path, body) }
+		return func() error { return send(c.conns, method, c.endpoint+path, body) }
 	}
 	key := "/" + u.Name
 	put, get := sender(http.MethodPut, "/api/v1/kv?key="+key, u.Value), sender(http.MethodGet, "/api/v1/kv?key="+key, nil)
-	if isEtcd {
+	if c.isEtcd {
 		pair, _ := json.Marshal(map[string][]byte{"key": []byte(key), "value": u.Value})
 		query, _ := json.Marshal(map[string][]byte{"key": []byte(key)})
 		put, get = sender(http.MethodPost, "/v3/kv/put", pair), sender(http.MethodPost, "/v3/kv/range", query)
 	}
 	if u.Operation == driver.HTTPGet {
-		return get, c.CloseIdleConnections, put()
+		return get, put()
 	}
-	return put, c.CloseIdleConnections, nil
+	return put, nil
 }
 
 func send(c *http.Client, method, url string, body []byte) error {

@@ -1,11 +1,15 @@
-// Package driver is the main function of the programs that play the users of a store. Each user has its own connections, and
-// repeats one operation with one call at a time.
+// Package driver is the main function of the programs that play the users of a store. Each user repeats one operation, with one call
+// at a time. Any failed operation ends the program with an error.
 //
-// A program prints the lines Measuring and Measured around the measured time, and then a Result as JSON. Any failed operation ends
-// it with an error. The package imports only the standard library, so that other modules and earlier releases can build it.
+// A program warms up, prints the line Ready, and waits for a line on its standard input. Then it measures, prints a Result as JSON,
+// and disconnects when its input ends. No operation is in progress during the two waits. So its parent can start several programs
+// at the same moment, and can read the CPU time of exactly the operations that the result counts.
+//
+// The package imports only the standard library, so that other modules and earlier releases can build it.
 package driver
 
 import (
+	"bufio"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -21,128 +25,106 @@ import (
 const (
 	Put     = "put"
 	Get     = "get"
+	Update  = "update"
 	Lock    = "lock"
 	Contend = "contend"
 	Enqueue = "enqueue"
+	Batch   = "batch"
 	Job     = "job"
 	HTTPPut = "http-put"
 	HTTPGet = "http-get"
 )
 
-// The lines before and after the measured time.
-const (
-	Measuring = "measuring"
-	Measured  = "measured"
-)
+// BatchJobs is the number of jobs in one call of Batch. Each counts as an operation.
+const BatchJobs = 100
 
-// Result describes the operations that have ended within the measured time.
+// Ready is the line that a program prints after its warm-up.
+const Ready = "ready"
+
+// Result describes the measured operations. The latencies are those of calls.
 type Result struct {
 	Operations int
-	Elapsed    time.Duration
+	Elapsed    time.Duration // until the last one has ended
 	P99        time.Duration
-	Slowest    time.Duration // also of those that have ended later, so that a starved user shows
+	Slowest    time.Duration
 }
 
 // User describes the work of one user.
 type User struct {
 	Operation string
-	Endpoints []string // all members; the users begin with each in turn
-	Name      string   // of the key, lock or queue; no earlier run has used it
+	Name      string // of the key, lock or queue; no earlier run has used it
 	Value     []byte
 }
 
-// Connect prepares a user. It returns the operation, and a function that ends the user's session.
-type Connect func(User) (operation func() error, disconnect func(), _ error)
+// A Client has the connections of one user, or of all.
+type Client interface {
+	// Prepare returns the call that a user repeats.
+	Prepare(User) (call func() error, _ error)
+	Close()
+}
 
-// Main parses the flags, and runs the users.
-func Main(connect Connect) {
+// Main parses the flags, and runs the users. connect gets the URLs of all members, and successive clients begin with different ones.
+func Main(connect func(operation string, endpoints []string) (Client, error)) {
 	operation := flag.String("operation", Put, "what each user repeats")
 	count := flag.Int("users", 1, "number of users")
+	shared := flag.Bool("shared", false, "all users share one client")
 	endpoints := flag.String("endpoints", "", "URLs, separated by commas")
 	size := flag.Int("value", 256, "size of a value or job in bytes")
 	duration := flag.Duration("duration", time.Second, "measured time, after a warm-up of a fifth of it")
 	flag.Parse()
 
 	members, run := strings.Split(*endpoints, ","), fmt.Sprint("run", time.Now().UnixNano())
-	var operations []func() error
+	var client Client
+	var calls []func() error
 	for i := range *count {
-		first := i % len(members)
-		u := User{*operation, slices.Concat(members[first:], members[:first]), run, slices.Repeat([]byte("x"), *size)}
-		if !slices.Contains([]string{Contend, Enqueue, Job}, u.Operation) {
+		if i == 0 || !*shared {
+			first := i % len(members)
+			client = must(connect(*operation, slices.Concat(members[first:], members[:first])))
+			defer client.Close()
+		}
+		u := User{*operation, run, slices.Repeat([]byte("x"), *size)}
+		if !slices.Contains([]string{Contend, Enqueue, Batch, Job}, u.Operation) {
 			u.Name += fmt.Sprint("-", i)
 		}
-		do, disconnect, err := connect(u)
-		check(err)
-		defer disconnect()
-		operations = append(operations, do)
+		calls = append(calls, must(client.Prepare(u)))
 	}
-	repeat(operations, *duration)
+	repeat(calls, 0) // opens the connections
+	repeat(calls, *duration/5)
+
+	input := bufio.NewScanner(os.Stdin)
+	fmt.Println(Ready)
+	input.Scan()
+	result := repeat(calls, *duration)
+	if *operation == Batch {
+		result.Operations *= BatchJobs
+	}
+	fmt.Printf("%s\n", must(json.Marshal(result)))
+	input.Scan()
 }
 
-func check(err error) {
+func must[T any](value T, err error) T {
 	if err != nil {
 		log.Fatal(err)
 	}
+	return value
 }
 
-// repeat prints the result once the last operations have ended.
-func repeat(operations []func() error, duration time.Duration) {
+// repeat makes each call at least once, and repeats it until the duration has passed.
+func repeat(calls []func() error, duration time.Duration) Result {
 	var users sync.WaitGroup
-	for _, do := range operations {
-		users.Go(func() { check(do()) }) // opens the connections
-	}
-	users.Wait()
-
-	var w window
-	for _, do := range operations {
+	latencies, start := make([][]time.Duration, len(calls)), time.Now()
+	for i, call := range calls {
 		users.Go(func() {
-			for open := true; open; {
-				began := time.Now()
-				check(do())
-				open = w.add(time.Since(began))
+			for began := time.Now(); latencies[i] == nil || began.Sub(start) < duration; began = time.Now() {
+				if err := call(); err != nil {
+					log.Fatal(err)
+				}
+				latencies[i] = append(latencies[i], time.Since(began))
 			}
 		})
 	}
-	time.Sleep(duration / 5)
-	w.reset()
-	fmt.Println(Measuring)
-	time.Sleep(duration)
-	result := w.close()
-	fmt.Println(Measured)
 	users.Wait()
-	result.Slowest = slices.Max(w.latencies)
-	check(json.NewEncoder(os.Stdout).Encode(result))
-}
-
-// window collects latencies.
-type window struct {
-	mu        sync.Mutex
-	began     time.Time
-	latencies []time.Duration
-	closed    bool
-}
-
-func (w *window) add(latency time.Duration) (open bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.latencies = append(w.latencies, latency)
-	return !w.closed
-}
-
-func (w *window) reset() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.began, w.latencies = time.Now(), nil
-}
-
-func (w *window) close() Result {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.closed = true
-	r := Result{Operations: len(w.latencies), Elapsed: time.Since(w.began)}
-	if r.Operations > 0 {
-		slices.Sort(w.latencies)
-		r.P99 = w.latencies[r.Operations*99/100]
-	}
-	return r
+	elapsed, all := time.Since(start), slices.Concat(latencies...)
+	slices.Sort(all)
+	return Result{Operations: len(all), Elapsed: elapsed, P99: all[len(all)*99/100], Slowest: all[len(all)-1]}
 }
