@@ -23,6 +23,8 @@ const (
 // application is a way in which users reach three members.
 type application struct {
 	name, what string
+	published  string // the default of --uses with --page
+	jetStream  bool   // only the operations of queues, beside NATS JetStream
 	secure     bool
 	proxied    bool
 	shared     bool // all users have one client
@@ -33,19 +35,30 @@ type application struct {
 
 // applicationSections measures what applications do, through the Go client of each store.
 func applicationSections(o options) (all []*section) {
-	uses, _ := parseUses(o.uses) // options.validate reports the error
 	for _, a := range []*application{
-		{name: "apps", what: "users with one call each"},
-		{name: "apps-shared", what: "users that share one client", shared: true},
+		{
+			name: "apps", what: "users with one call each",
+			published: "put:32,put:300,get:32,lock,contend:150,enqueue,job:32,http-put:32,http-get:32",
+		},
+		{name: "apps-shared", what: "users that share one client", shared: true, published: "put:300,get:300,lock:300,enqueue:300"},
+		{name: "apps-queues", what: "users of a work queue", jetStream: true, published: "enqueue,batch,job:32"},
 		{name: "apps-secure", what: "users with mTLS and permissions", secure: true},
 		{name: "apps-proxy", what: "users behind kvorum's proxy", proxied: true},
 		{name: "apps-distant", what: "users with a round trip of 20 ms", roundTrip: 20 * time.Millisecond},
 	} {
 		s := &section{
 			Name: a.name, What: a.what, in: applicationGroup, members: 3, repeated: true, build: a.build, prepare: a.prepare,
-			mutual: a.secure, alone: a.proxied, zooKeeper: !a.secure && !o.tls,
+			mutual: a.secure, alone: a.proxied || a.jetStream, zooKeeper: !a.secure && !o.tls, jetStream: a.jetStream && !o.tls,
 		}
+		selected := o.uses
+		if selected == "" && o.page != "" {
+			selected = a.published
+		}
+		uses, _ := parseUses(selected) // options.validate reports the error
 		for _, u := range uses {
+			if a.jetStream && !u.isQueue() {
+				continue
+			}
 			s.steps = append(s.steps, func(ctx context.Context, h *target) ([]measure, error) { return a.measure(ctx, h, u) })
 		}
 		all = append(all, s)
@@ -55,7 +68,7 @@ func applicationSections(o options) (all []*section) {
 
 // build builds the program that plays the users of a product.
 func (a *application) build(ctx context.Context, o options, p product) (err error) {
-	if !p.isZooKeeper() {
+	if !p.isZooKeeper() && !p.isJetStream() {
 		a.programs[p.column], err = buildClients(ctx, p, o.programs, usersSource)
 		return err
 	}
@@ -63,8 +76,12 @@ func (a *application) build(ctx context.Context, o options, p product) (err erro
 	if err != nil {
 		return err
 	}
-	a.programs[p.column] = filepath.Join(o.programs, "users-zookeeper")
-	return compile(ctx, a.programs[p.column], filepath.Join(root, "test", "bench", "zookeeper"), ".")
+	module := filepath.Join(root, "test", "bench", "zookeeper")
+	if p.isJetStream() {
+		module = natsModule(root)
+	}
+	a.programs[p.column] = filepath.Join(o.programs, "users-"+filepath.Base(module))
+	return compile(ctx, a.programs[p.column], module, ".")
 }
 
 func (a *application) prepare(ctx context.Context, h *target) error {

@@ -133,7 +133,7 @@ func parse() options {
 	flag.StringVar(&o.etcd34, "etcd34", "etcd", "path of etcd 3.4, the last version with the v2 API, for group "+v2Group)
 	flag.StringVar(&o.dir, "dir", "", "directory for the data; default: the system's temporary directory")
 	flag.BoolVar(&o.tls, "tls", false, "use TLS for both")
-	flag.BoolVar(&o.alone, "alone", false, "do not run etcd or ZooKeeper in loads of several steps")
+	flag.BoolVar(&o.alone, "alone", false, "do not run etcd, ZooKeeper or JetStream in loads of several steps")
 	flag.BoolVar(&o.peers, "peers", false, "compare puts with those of Redis, ZooKeeper and NATS, and run nothing else")
 	flag.StringVar(&o.chart, "chart", "", "with -peers: draw the results into this SVG file; for group scale: one for each load into this directory")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of tables")
@@ -264,7 +264,7 @@ func bench(ctx context.Context, o options) error {
 	r.Names = [2]string{products[0].name, products[1].name}
 	progress("%v", r.Machine)
 	if o.peers {
-		return comparePeers(ctx, o, products, r.Machine, root, dir)
+		return comparePeers(ctx, o, products, r.Machine, dir)
 	}
 	docs.setMachine(r.Machine, o)
 	if !onlyApplications { // they do not use the minimal client

@@ -23,6 +23,9 @@ type pageSet struct {
 	loads   []string  // the names of their blocks
 	names   [2]string // of the servers, with their versions
 	machine string    // the text of machineBlock
+
+	// Each table of applications states its own run, and leaves machineBlock alone.
+	caption, command string
 }
 
 // openPages finds the blocks in a list of files that are separated by commas.
@@ -70,6 +73,9 @@ func (p *pageSet) setMachine(m machine, o options) {
 			"and request figures are medians of %d rounds of %g s in which the servers alternate.\n\n```\n%s\n```\n",
 		m.CPU, m.Cores, m.MemoryGiB, m.FileSystem, m.SyncMicros, grouped(int(o.keys)), o.value,
 		o.rounds, o.seconds, command)
+	p.caption = fmt.Sprintf("%d rounds of %g s on %s, with %s and syncs of %.0f µs:",
+		o.rounds, o.seconds, m.CPU, strings.Replace(m.Go, "go", "Go ", 1), m.SyncMicros)
+	p.command = command
 }
 
 // setSection writes the table of a load. If it has failed, the figures of an earlier run are removed nevertheless.
@@ -77,6 +83,13 @@ func (p *pageSet) setMachine(m machine, o options) {
 func (p *pageSet) setSection(s *section, failed bool) error {
 	if err := checkOthers(s.Others); err != nil && len(p.files) > 0 {
 		return fmt.Errorf("the pages are unchanged: %w", err)
+	}
+	var failure string
+	if failed {
+		failure = "\n**This measurement failed and is incomplete.**\n"
+	}
+	if s.in == applicationGroup {
+		return p.update(s.Name, p.ratesTable(s)+failure)
 	}
 	text := fmt.Sprintf("| %s | %s | %s | ratio |\n|---|---:|---:|---:|\n", s.What, p.names[0], p.names[1])
 	for _, f := range s.Figures {
@@ -86,10 +99,34 @@ func (p *pageSet) setSection(s *section, failed bool) error {
 		}
 		text += "| " + strings.Join(cells, " | ") + " |\n"
 	}
-	if failed {
-		text += "\n**This measurement failed and is incomplete.**\n"
+	return errors.Join(p.update(machineBlock, p.machine), p.update(s.Name, text+failure))
+}
+
+// ratesTable returns the rates of a load of applications, with a column for each store, and the caption.
+func (p *pageSet) ratesTable(s *section) string {
+	titles := s.titles
+	copy(titles[:], p.names[:])
+	stores := s.measured(append([]int{kvorumColumn, etcdColumn}, otherStores...)...)
+	text := "| operations per second |"
+	for _, column := range stores {
+		text += " " + titles[column] + " |"
 	}
-	return errors.Join(p.update(machineBlock, p.machine), p.update(s.Name, text))
+	text += "\n|---|" + strings.Repeat("---:|", len(stores)) + "\n"
+	for _, f := range s.Figures {
+		if f.Unit != perSecond {
+			continue
+		}
+		text += "| " + f.Name + " |"
+		for _, column := range stores {
+			cell := "–"
+			if f.Values[column] > 0 {
+				cell = decimal(f.Values[column], 3) + f.spread(column)
+			}
+			text += " " + cell + " |"
+		}
+		text += "\n"
+	}
+	return fmt.Sprintf("%s\n%s\n`%s -only=%s`\n", text, p.caption, p.command, s.Name)
 }
 
 // update replaces a block's text.

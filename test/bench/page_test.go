@@ -85,6 +85,21 @@ func TestPages_EachLoadReplacesOnlyItsFigures(t *testing.T) {
 	}
 }
 
+func TestPages_ApplicationsHaveAColumnForEachStore(t *testing.T) {
+	rate := figure{Name: "enqueue", Unit: perSecond}
+	rate.add(kvorumColumn, 1234)
+	rate.add(syncedJetStreamColumn, 10)
+	rate.add(syncedJetStreamColumn, 30)
+	s := &section{Name: "a", Figures: []figure{rate, {Name: "CPU", Unit: microseconds}}}
+	s.titles[syncedJetStreamColumn] = "broker"
+	p := pageSet{names: [2]string{"ours", "theirs"}, caption: "caption", command: "bench"}
+	want := "| operations per second | ours | broker |\n|---|---:|---:|\n| enqueue | 1,230 | 20.0 (10.0–30.0) |\n" +
+		"\ncaption\n`bench -only=a`\n"
+	if diff := cmp.Diff(want, p.ratesTable(s)); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestPages_TheManualNamesExistingLoads(t *testing.T) {
 	p, err := openPages("../../docs/reference/performance.md")
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
@@ -31,13 +30,10 @@ type running struct {
 }
 
 // comparePeers runs the same puts with stores that people choose for the same purpose.
-func comparePeers(ctx context.Context, o options, products [2]product, on machine, root, dir string) error {
-	nats := filepath.Join(dir, "nats-server")
-	progress("building nats-server")
-	command := exec.CommandContext(ctx, "go", "build", "-o", nats, "github.com/nats-io/nats-server/v2")
-	command.Dir = filepath.Join(root, "test", "bench", "nats")
-	if out, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("build nats-server: %w: %s", err, out)
+func comparePeers(ctx context.Context, o options, products [2]product, on machine, dir string) error {
+	nats, err := buildNATS(ctx, o)
+	if err != nil {
+		return err
 	}
 
 	stores := []store{

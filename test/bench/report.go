@@ -172,17 +172,17 @@ func (s *section) markdown(a, z string) string {
 		return s.pairedMarkdown(a)
 	}
 	figures := table{{s.What, a, z, a + " / " + z, "goal"}}
-	withZooKeeper, withBaseline := s.hasColumn(zooKeeperColumn), s.hasColumn(baselineColumn)
-	if withZooKeeper {
-		figures[0] = append(figures[0], zooKeeperName, a+" / "+zooKeeperName)
+	others, withBaseline := s.measured(otherStores...), s.measured(baselineColumn) != nil
+	for _, column := range others {
+		figures[0] = append(figures[0], s.titles[column], a+" / that")
 	}
 	if withBaseline {
 		figures[0] = append(figures[0], baselineName, a+" / "+baselineName)
 	}
 	for _, f := range s.Figures {
 		row := []string{f.Name, f.show(kvorumColumn), f.show(etcdColumn), ratio(f.quotient(etcdColumn)), f.verdict()}
-		if withZooKeeper {
-			row = append(row, f.show(zooKeeperColumn), ratio(f.quotient(zooKeeperColumn)))
+		for _, column := range others {
+			row = append(row, f.show(column), ratio(f.quotient(column)))
 		}
 		if withBaseline {
 			row[1] += f.extremes(kvorumColumn) // a difference between versions must exceed the noise
@@ -193,8 +193,14 @@ func (s *section) markdown(a, z string) string {
 	return fmt.Sprintf("%s\n%s", othersLine(s.Others), figures)
 }
 
-func (s *section) hasColumn(column int) bool {
-	return slices.ContainsFunc(s.Figures, func(f figure) bool { return f.Rounds[column] != nil })
+// measured returns those of some columns that have a figure.
+func (s *section) measured(some ...int) (found []int) {
+	for _, column := range some {
+		if slices.ContainsFunc(s.Figures, func(f figure) bool { return f.Rounds[column] != nil }) {
+			found = append(found, column)
+		}
+	}
+	return found
 }
 
 func (r row) show(i int, text string) string {

@@ -33,6 +33,9 @@ type section struct {
 	wrappers [][]string // as in product
 
 	zooKeeper bool // run ZooKeeper wherever etcd runs
+	jetStream bool // run NATS JetStream, with and without a sync of each write
+
+	titles [columns]string // the names of the other stores, with their versions; set by start
 
 	// build runs once with each product, before its servers start. It may be nil.
 	build func(context.Context, options, product) error
@@ -55,8 +58,13 @@ const (
 	etcdColumn
 	baselineColumn
 	zooKeeperColumn
+	syncedJetStreamColumn
+	defaultJetStreamColumn
 	columns
 )
+
+// otherStores are the columns that only applications have.
+var otherStores = []int{zooKeeperColumn, syncedJetStreamColumn, defaultJetStreamColumn}
 
 const baselineName = "baseline"
 
@@ -191,6 +199,14 @@ func (s *section) compare(ctx context.Context, o options, products [2]product, b
 			chosen = append(chosen, product{name: zooKeeperName, column: zooKeeperColumn, binary: o.zooKeeper})
 		}
 	}
+	if s.jetStream && !o.alone {
+		nats, err := buildNATS(ctx, o)
+		if err != nil {
+			return err
+		}
+		chosen = append(chosen, product{name: "synced JetStream", column: syncedJetStreamColumn, binary: nats},
+			product{name: "default JetStream", column: defaultJetStreamColumn, binary: nats})
+	}
 	for _, p := range chosen {
 		if s.build != nil {
 			if err := s.build(ctx, o, p); err != nil {
@@ -275,6 +291,7 @@ func (s *section) start(ctx context.Context, o options, dir string, p product) (
 	if err != nil {
 		return nil, err
 	}
+	s.titles[p.column] = p.name + " " + own.version
 	h := newTarget(o, own)
 	if s.prepare != nil {
 		if err := s.prepare(ctx, h); err != nil {

@@ -81,6 +81,7 @@ type server struct {
 	peer    string
 	initial string // the flag that lists the members of its cluster
 	number  int    // in initial
+	version string // of ZooKeeper or JetStream, as it reports it
 	others  []*server
 	process *exec.Cmd
 	exited  chan struct{}
@@ -91,6 +92,9 @@ type server struct {
 func newServer(ctx context.Context, p product, dir string, members int) (_ *server, err error) {
 	if p.isZooKeeper() {
 		return newZooKeeper(ctx, p, dir, members)
+	}
+	if p.isJetStream() {
+		return newJetStream(ctx, p, dir, members)
 	}
 	var all []*server
 	defer func() {

@@ -29,6 +29,10 @@ func (u use) String() string {
 
 func (u use) isHTTP() bool { return u.operation == driver.HTTPPut || u.operation == driver.HTTPGet }
 
+func (u use) isQueue() bool {
+	return u.operation == driver.Enqueue || u.operation == driver.Batch || u.operation == driver.Job
+}
+
 // parseUses parses the value of --uses. An empty text selects all.
 func parseUses(text string) (all []use, _ error) {
 	items := operations

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 	zooKeeperName = "ZooKeeper"
 	zooKeeperJar  = "/usr/share/java/zookeeper.jar" // of Debian's package
 )
+
+var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
 
 func (p product) isZooKeeper() bool { return p.column == zooKeeperColumn }
 
@@ -59,7 +62,7 @@ func newZooKeeper(ctx context.Context, p product, dir string, members int) (lead
 	defer cancel()
 	for _, s := range all {
 		err := s.poll(ctx, 200*time.Millisecond, func() error {
-			leads, err := zooKeeperLeads(s.client)
+			leads, err := s.zooKeeperLeads()
 			if leads {
 				lead = s
 			}
@@ -88,9 +91,10 @@ func (s *server) startZooKeeper(settings string) error {
 	return s.launch([]string{"java", "-Xmx1g", "-cp", s.binary, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file})
 }
 
-// zooKeeperLeads reports whether a member is the leader. It returns an error unless the member serves clients.
-func zooKeeperLeads(addr string) (bool, error) {
-	c, err := net.Dial("tcp", addr)
+// zooKeeperLeads reports whether a member is the leader. It returns an error unless the member serves clients. It also
+// sets the member's version.
+func (s *server) zooKeeperLeads() (bool, error) {
+	c, err := net.Dial("tcp", s.client)
 	if err != nil {
 		return false, err
 	}
@@ -101,5 +105,6 @@ func zooKeeperLeads(addr string) (bool, error) {
 	if !bytes.Contains(status, []byte("Mode: ")) {
 		return false, fmt.Errorf("its status is %q", status)
 	}
+	s.version = string(versionNumber.Find(status))
 	return bytes.Contains(status, []byte("Mode: leader")), nil
 }
