@@ -322,12 +322,12 @@ func New(o Options, backend Backend) *API {
 		Machine: o.Machine, Certificate: o.CertificateExpiry,
 	})
 	a.modules = modules.New(a.host())
-	a.modules.Queues.RunAt(queueMember{a, gate.NewPlans(a.calls)})
+	a.modules.Queues.RunAt(queueMember{a, gate.NewQueueWrites(a.calls)})
 	a.console = httpapi.New(httpapi.Options{
 		Passwords: a.logins.Passwords,
 		Services:  a.modules.Services,
 		ReadOnly:  o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: build.Version(),
-		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
+		Certificate: o.CertificateExpiry, Backups: o.Backups, Follow: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
 		RequestBytesMax: o.RequestBytesMax, Metrics: o.Metrics, ClientCertificates: o.ClientCertificates,
 		CheckRevoked: o.CheckRevoked,

@@ -65,7 +65,7 @@ func BenchmarkConsole(b *testing.B) {
 }
 
 // A tiny document can expand to megabytes, so it waits like a large one.
-func TestDocument_TakesTheTurnForLargeResponses(t *testing.T) {
+func TestDocument_TakesTheSlotForLargeResponses(t *testing.T) {
 	m := newMember(t, Options{})
 	post := func(ctx context.Context) int {
 		w, body := httptest.NewRecorder(), strings.NewReader(`{"text": "a: b"}`)
@@ -79,7 +79,7 @@ func TestDocument_TakesTheTurnForLargeResponses(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if status := post(short); status != http.StatusGatewayTimeout {
-		t.Errorf("during another's turn: status %d", status)
+		t.Errorf("while another request has the slot: status %d", status)
 	}
 	done()
 	for range 2 {

@@ -8,24 +8,24 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 	"github.com/kvorum/kvorum/rpc"
 )
 
 // queueMember implements queue.Member.
 type queueMember struct {
 	*API
-	plans *gate.Plans
+	writes *gate.QueueWrites
 }
 
-func (m queueMember) Plans(ctx context.Context) bool {
-	plans := func() bool { return m.backend.View().Supports(queueplan.EnqueueKind) }
+func (m queueMember) HasCommands(ctx context.Context) bool {
+	supports := func() bool { return m.backend.View().Supports(queueplan.EnqueueKind) }
 	// Another member may have raised the format, and executed an earlier attempt with the ID.
 	id, _ := rpc.Header(ctx, requestid.Header)
-	return plans() || (requestid.Chosen(id) && m.gate.Auth.CatchUp(ctx) && plans())
+	return supports() || (requestid.Chosen(id) && m.gate.Auth.CatchUp(ctx) && supports())
 }
 
 func (m queueMember) Enqueue(ctx context.Context, proposals []queue.Proposal, isBatch bool) error {
@@ -36,14 +36,14 @@ func (m queueMember) Enqueue(ctx context.Context, proposals []queue.Proposal, is
 	outline := queueplan.EnqueueOutline(commands...)
 	if !isBatch {
 		p := &proposals[0]
-		r, err := m.plans.Propose(ctx, gate.Plan{Kind: queueplan.EnqueueKind, Command: p.Command, Outline: outline, Request: p.Request})
-		if gate.IsPlanResult(err) {
+		r, err := m.writes.Propose(ctx, gate.QueueCommand{Kind: queueplan.EnqueueKind, Command: p.Command, Outline: outline, Request: p.Request})
+		if gate.IsQueueRefusal(err) {
 			p.Refusal, err = err, nil
 		}
 		p.Response, _ = r.(*queuepb.PutResponse)
 		return err
 	}
-	err := m.plans.ProposeAll(ctx, queueplan.EnqueueKind, outline, parts)
+	err := m.writes.ProposeAll(ctx, queueplan.EnqueueKind, outline, parts)
 	for i, part := range parts {
 		proposals[i].Response, _ = part.Response.(*queuepb.PutResponse)
 		proposals[i].Refusal = part.Refusal
@@ -51,18 +51,18 @@ func (m queueMember) Enqueue(ctx context.Context, proposals []queue.Proposal, is
 	return err
 }
 
-func claimPlan(c *queuepb.ClaimCommand) gate.Plan {
-	return gate.Plan{Kind: queueplan.ClaimKind, Command: c, Outline: queueplan.ClaimOutline(c), Request: c.Prefix}
+func claimCommand(c *queuepb.ClaimCommand) gate.QueueCommand {
+	return gate.QueueCommand{Kind: queueplan.ClaimKind, Command: c, Outline: queueplan.ClaimOutline(c), Request: c.Prefix}
 }
 
 func (m queueMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
-	r, err := m.plans.Propose(ctx, claimPlan(c))
+	r, err := m.writes.Propose(ctx, claimCommand(c))
 	response, _ := r.(*queuepb.ClaimResponse)
 	return response, err
 }
 
 func (m queueMember) IsRepetition(ctx context.Context, c *queuepb.ClaimCommand) bool {
-	return m.plans.IsRepetition(ctx, claimPlan(c))
+	return m.writes.IsRepetition(ctx, claimCommand(c))
 }
 
 func (m queueMember) HasQuota(key string) bool {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 )
@@ -48,8 +48,8 @@ func (a *API) checkCaches() error {
 }
 
 // admitUnlessStale rejects a request for data while checkCaches fails.
-func (a *API) admitUnlessStale(route *coord.Route) error {
-	if route.Diagnostic {
+func (a *API) admitUnlessStale(row *route.Route) error {
+	if row.Diagnostic {
 		return nil
 	}
 	return gate.StatusOf(a.checkCaches())

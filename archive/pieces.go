@@ -56,7 +56,7 @@ const (
 	youngAge      = 2 * 24 * time.Hour // age below which PI3 permits reusing a piece
 	unneededAge   = 3 * 24 * time.Hour // age from which an unused piece may be deleted
 	pruneInterval = 24 * time.Hour     // time between searches for unused pieces, which read all lists
-	checkTurns    = 29                 // number of backups over which all old pieces are verified; a prime, see isDue
+	checkGroups   = 29                 // number of backups over which all old pieces are verified; a prime, see isDue
 	pieceAttempts = 6
 	piecePause    = time.Second // delay after the first failed read of a piece; doubles each time
 )
@@ -280,11 +280,11 @@ type knownPiece struct {
 	checked bool // no further read-back is needed for this backup
 }
 
-// isDue reports whether a backup made at the given time verifies the reused piece p. Pieces form checkTurns groups, and
+// isDue reports whether a backup made at the given time verifies the reused piece p. Pieces form checkGroups groups, and
 // the hour selects the group. So backups every n hours eventually verify all pieces, unless n is a multiple of
-// checkTurns.
+// checkGroups.
 func (p piece) isDue(backup time.Time) bool {
-	return int64(crc32.Checksum([]byte(p.content), castagnoli))%checkTurns == backup.Unix()/3600%checkTurns
+	return int64(crc32.Checksum([]byte(p.content), castagnoli))%checkGroups == backup.Unix()/3600%checkGroups
 }
 
 // knownPieces returns the pieces that PI3 permits, by the hashes of their content. Old ones that turn out to be damaged are not

@@ -293,7 +293,7 @@ func TestSavePieces_ReplacesDamagedPiecesOfEarlierBackups(t *testing.T) {
 		must(t, os.WriteFile(path, content, 0o600))
 		found := 0
 		var b Backup
-		for n := range checkTurns {
+		for n := range checkGroups {
 			b = save(a, n+1)
 			found += b.Damaged
 		}

@@ -99,7 +99,7 @@ func (m *Member) activate(log replica.LogSummary) error {
 	o, view := &m.o, m.View()
 	if log.Mark.Index > uint64(view.Index) {
 		// Either a crash has interrupted the restore of a snapshot, or the table has lost data.
-		if err := m.snapshots.received.find(m.machine, positionOf(log.Mark), m.storage.budget); err != nil {
+		if err := m.snapshots.received.find(m.machine, entryIDOf(log.Mark), m.storage.budget); err != nil {
 			err = fmt.Errorf("it is at entry %d, but the log continues entry %d: %w", view.Index, log.Mark.Index, err)
 			return o.unusableTable(err, view)
 		}

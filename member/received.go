@@ -25,17 +25,17 @@ type receivedSnapshots struct {
 	dir string // directory of the files; "": there are none
 }
 
-func positionOf(m replica.Mark) staging.Position {
-	return staging.Position{Index: m.Index, Term: m.Term}
+func entryIDOf(m replica.Mark) staging.EntryID {
+	return staging.EntryID{Index: m.Index, Term: m.Term}
 }
 
-func (r receivedSnapshots) path(at staging.Position) string {
+func (r receivedSnapshots) path(at staging.EntryID) string {
 	return r.fs.PathJoin(r.dir, peer.SnapshotFile(&raftpb.SnapshotMetadata{Term: &at.Term, Index: &at.Index}))
 }
 
 // find returns an error unless an earlier process has left an intact snapshot that can be restored. It changes no file,
 // and must precede Machine.Activate.
-func (r receivedSnapshots) find(machine *state.Machine, at staging.Position, budget *diskBudget) error {
+func (r receivedSnapshots) find(machine *state.Machine, at staging.EntryID, budget *diskBudget) error {
 	area := machine.Staging()
 	skipped := area.Recover()
 	if slices.Contains(area.Staged(), at) {
@@ -53,7 +53,7 @@ func (r receivedSnapshots) find(machine *state.Machine, at staging.Position, bud
 }
 
 // checkFile returns an error unless the file of a snapshot is intact, and contains what its name says.
-func (r receivedSnapshots) checkFile(machine *state.Machine, at staging.Position) error {
+func (r receivedSnapshots) checkFile(machine *state.Machine, at staging.EntryID) error {
 	file, err := r.fs.Open(r.path(at))
 	if err != nil {
 		return fmt.Errorf("open received snapshot: %w", err)
@@ -70,9 +70,9 @@ func (r receivedSnapshots) checkFile(machine *state.Machine, at staging.Position
 
 // restore replaces the state by the snapshot at m.
 func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error {
-	err := machine.Staging().Install(positionOf(m))
+	err := machine.Staging().Install(entryIDOf(m))
 	if errors.Is(err, staging.ErrNotStaged) && r.dir != "" {
-		err = r.restoreFile(machine, positionOf(m))
+		err = r.restoreFile(machine, entryIDOf(m))
 	}
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error
 	return r.drop(machine, m.Index)
 }
 
-func (r receivedSnapshots) restoreFile(machine *state.Machine, at staging.Position) error {
+func (r receivedSnapshots) restoreFile(machine *state.Machine, at staging.EntryID) error {
 	file, err := r.fs.Open(r.path(at))
 	if errors.Is(err, os.ErrPermission) {
 		return fmt.Errorf("open received snapshot: %w", err)
@@ -110,7 +110,7 @@ func (r receivedSnapshots) dropFiles(upTo uint64) (found bool, err error) {
 		return false, fmt.Errorf("list received snapshots: %w", err)
 	}
 	for _, name := range files {
-		var at staging.Position
+		var at staging.EntryID
 		_, err := fmt.Sscanf(name, "received-%x-%x", &at.Term, &at.Index)
 		if err != nil || name != r.fs.PathBase(r.path(at)) || at.Index > upTo {
 			continue

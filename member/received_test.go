@@ -113,7 +113,7 @@ func TestReceivedSnapshots_AreChecked(t *testing.T) {
 		{"of another term", whole.Bytes(), 1, 9, 3, false},
 		{"of another cluster", whole.Bytes(), 7, 9, 2, false},
 	} {
-		at := staging.Position{Index: tt.index, Term: tt.term}
+		at := staging.EntryID{Index: tt.index, Term: tt.term}
 		f, err := r.fs.Create(r.path(at), vfs.WriteCategoryUnspecified)
 		if err == nil {
 			_, err = f.Write(bytes.Clone(tt.data))

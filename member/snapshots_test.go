@@ -27,7 +27,7 @@ const leaderID = 0xb
 // sentSnapshot is a snapshot of a cluster in which the member under test is a learner.
 type sentSnapshot struct {
 	data []byte
-	at   staging.Position
+	at   staging.EntryID
 	view *state.View
 
 	hasFiles bool
@@ -75,7 +75,7 @@ func snapshotsOf(t *testing.T, source *state.Machine, count int, value func(i in
 		var data recordedTransfer
 		index, err := source.WriteSnapshot(&data)
 		check(t, err)
-		all = append(all, sentSnapshot{data.Bytes(), staging.Position{Index: uint64(index), Term: 2}, source.View(), data.files.Len() > 0})
+		all = append(all, sentSnapshot{data.Bytes(), staging.EntryID{Index: uint64(index), Term: 2}, source.View(), data.files.Len() > 0})
 	}
 	return all
 }
@@ -107,7 +107,7 @@ func (s sentSnapshot) compare(v *state.View) error {
 }
 
 // stage passes a snapshot to a writer, as package peer does.
-func stage(begin func() (staging.Writer, error), data []byte, at staging.Position) error {
+func stage(begin func() (staging.Writer, error), data []byte, at staging.EntryID) error {
 	w, err := begin()
 	if err != nil {
 		return err

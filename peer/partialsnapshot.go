@@ -118,7 +118,7 @@ func (s *partialSnapshot) add(t frameType, data []byte) (err error) {
 func (s *partialSnapshot) deliver(ctx context.Context, m *pb.Message) error {
 	writer, at := s.writer, m.GetSnapshot().GetMetadata()
 	s.writer = nil
-	if err := errors.Join(writer.Finish(staging.Position{Index: at.GetIndex(), Term: at.GetTerm()}), ctx.Err()); err != nil {
+	if err := errors.Join(writer.Finish(staging.EntryID{Index: at.GetIndex(), Term: at.GetTerm()}), ctx.Err()); err != nil {
 		return err
 	}
 	var path string

@@ -65,7 +65,7 @@ func createSnapshotFile(dir string) (staging.Writer, error) {
 
 // Finish renames the file. The final name may be that of an earlier transfer, whose snapshot is not restored yet, so it
 // is not removed on an error.
-func (f *snapshotFile) Finish(at staging.Position) error {
+func (f *snapshotFile) Finish(at staging.EntryID) error {
 	f.finished = filepath.Join(filepath.Dir(f.Name()), SnapshotFile(&pb.SnapshotMetadata{Index: &at.Index, Term: &at.Term}))
 	return durable.Replace(f.File, f.finished, nil)
 }

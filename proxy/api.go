@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/internal/serve/openapi"
 	"github.com/kvorum/kvorum/internal/serve/router"
@@ -23,7 +24,7 @@ func newModules(o Options, inside grpc.ClientConnInterface, metrics *metric.Regi
 	if o.ServicesUser != "" {
 		inside = coord.WithPassword(inside, o.ServicesUser, o.ServicesPassword)
 	}
-	return modules.New(coord.Host{
+	return modules.New(route.Host{
 		Store: coord.NewStore(inside), Namespace: o.Namespace, MemoryBytes: host.Memory(),
 		RequestBytesMax: o.SendBytesMax, Metrics: metrics, Logger: o.Logger, ConsulDatacenter: o.ConsulDatacenter,
 	})
@@ -35,7 +36,7 @@ var keylessPaths = []string{coord.Prefix + "session", coord.Prefix + "password",
 // apiHandler serves /api/v1. The coordination modules call the proxy's own gRPC services, which apply the
 // namespace. A member answers all other routes.
 func apiHandler(
-	up *upstream.Upstream, inside grpc.ClientConnInterface, own []coord.Route, ns namespace.Prefix,
+	up *upstream.Upstream, inside grpc.ClientConnInterface, own []route.Route, ns namespace.Prefix,
 ) http.Handler {
 	member := up.HTTP()
 	forward := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

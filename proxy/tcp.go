@@ -91,7 +91,7 @@ type tcpProxy struct {
 	mu struct {
 		sync.Mutex
 		endpoints []*endpoint
-		turn      int
+		next      int
 	}
 }
 
@@ -159,11 +159,11 @@ func (p *tcpProxy) addresses() (all []string) {
 func (p *tcpProxy) next() []*endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.turn++
+	p.mu.next++
 	n := len(p.mu.endpoints)
 	var reachable, unreachable []*endpoint
 	for i := range n {
-		e := p.mu.endpoints[(p.mu.turn+i)%n]
+		e := p.mu.endpoints[(p.mu.next+i)%n]
 		if time.Now().Before(e.retryAt) {
 			unreachable = append(unreachable, e)
 		} else {

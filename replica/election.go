@@ -115,15 +115,15 @@ func (e *election) tickStart() {
 	}
 	if waited := c.tick - e.startTick; waited > e.timeout() {
 		e.started = true
-	} else if (c.o.campaignFirst && !c.o.NoPreVote) || e.hasTurn(waited, delay, raft.None) {
+	} else if (c.o.campaignFirst && !c.o.NoPreVote) || e.mayCampaign(waited, delay, raft.None) {
 		e.askForVotes()
 	}
 }
 
-// hasTurn reports whether this member may ask for votes after waiting for some ticks. From
+// mayCampaign reports whether this member may ask for votes after waiting for some ticks. From
 // delay on, the voters except one take turns in the order of their IDs, so that they do not split
 // the votes.
-func (e *election) hasTurn(waited, delay, except uint64) bool {
+func (e *election) mayCampaign(waited, delay, except uint64) bool {
 	voters, turn := e.c.members.GetVoters(), uint64(0)
 	for _, id := range voters {
 		if id < e.c.o.ID && id != except {

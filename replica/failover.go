@@ -144,7 +144,7 @@ func (e *election) tickFailover() {
 		}
 	case f.lost == 0 || !c.isVoter() || c.tick-f.lostTick > e.timeout():
 		f.lost = 0 // raft's own timeouts take over
-	case e.hasTurn(c.tick-f.lostTick, 2, f.lost):
+	case e.mayCampaign(c.tick-f.lostTick, 2, f.lost):
 		e.askForVotes()
 	}
 }

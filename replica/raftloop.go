@@ -38,8 +38,8 @@ type loopState[R any] struct {
 	openReads      []readRound[R] // rounds awaiting their read index, oldest first
 	confirmedReads []readRound[R] // rounds waiting for their read index to be applied
 
-	recovery recovery
-	hasTurn  bool // the disk has finished an append since this member last proposed
+	recovery   recovery
+	mayPropose bool // the disk has finished an append since this member last proposed
 
 	interruptions uint64 // see Status.Interruptions
 	freezes       freezes
@@ -122,7 +122,7 @@ func (r *Replica[R]) round(ticked bool) {
 
 	for _, m := range l.in.appended {
 		r.core.AppendDone(m)
-		l.hasTurn = true
+		l.mayPropose = true
 		if s := m.GetSnapshot(); !raft.IsEmptySnap(s) {
 			r.pending.markUncertain(s.GetMetadata().GetTerm())
 			r.reproposeBefore(s.GetMetadata().GetTerm())
@@ -271,7 +271,7 @@ func (r *Replica[R]) propose() bool {
 		return false
 	}
 	proposed := r.proposeConfChange()
-	if r.core.EntryAppendsInFlight() >= appendsInFlightMax && !l.hasTurn {
+	if r.core.EntryAppendsInFlight() >= appendsInFlightMax && !l.mayPropose {
 		return proposed
 	}
 
@@ -288,7 +288,7 @@ func (r *Replica[R]) propose() bool {
 	if len(proposals) == 0 {
 		return proposed
 	}
-	l.hasTurn = false
+	l.mayPropose = false
 	queued, now := latency.Moment(0), r.o.Latency.Now()
 	for len(proposals) > 0 {
 		b := r.pending.newBatch()

@@ -105,7 +105,7 @@ func (b *batch) abandon() {
 // write writes the changes to the table. If that fails, it abandons the batch.
 func (b *batch) write() error {
 	v := b.next
-	at := position{v.Index, v.Term, b.keys.Revision(), b.keys.Compacted(), b.rows.checksum}
+	at := appliedPosition{v.Index, v.Term, b.keys.Revision(), b.keys.Compacted(), b.rows.checksum}
 	b.rows.batch.Set(positionKey, at.append(nil))
 	if err := b.rows.batch.Commit(); err != nil {
 		b.abandon()

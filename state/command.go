@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/wire"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // Kind is the kind of a command and determines the message that it carries. The

@@ -54,10 +54,10 @@ type Class int
 
 // The classes of commands.
 const (
-	ChangesKeys   Class = iota + 1 // waits for its client's turn, and counts in the write latency
-	ChangesLeases                  // waits for its client's turn
-	Administers                    // never waits for a turn
-	Repairs                        // never waits for a turn, and is admitted during alarms, since it may end them
+	ChangesKeys   Class = iota + 1 // waits in its client's window, and counts in the write latency
+	ChangesLeases                  // waits in its client's window
+	Administers                    // never waits in a window
+	Repairs                        // never waits in a window, and is admitted during alarms, since it may end them
 )
 
 // unlabeled is the label of the kinds that etcd's metrics do not distinguish.

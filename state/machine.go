@@ -84,8 +84,8 @@ var (
 	configurationKey = []byte{table.Meta, 'c'}
 )
 
-// position says how far entries are applied. It is written with every batch.
-type position struct {
+// appliedPosition says how far entries are applied. It is written with every batch.
+type appliedPosition struct {
 	index     Index
 	term      Term
 	revision  Revision
@@ -93,19 +93,19 @@ type position struct {
 	checksum  uint64
 }
 
-func (p position) append(dst []byte) []byte {
+func (p appliedPosition) append(dst []byte) []byte {
 	for _, x := range []uint64{uint64(p.index), uint64(p.term), uint64(p.revision), uint64(p.compacted), p.checksum} {
 		dst = binary.BigEndian.AppendUint64(dst, x)
 	}
 	return dst
 }
 
-func parsePosition(b []byte) (position, error) {
+func parsePosition(b []byte) (appliedPosition, error) {
 	if len(b) != 5*8 {
-		return position{}, fmt.Errorf("state: damaged position: %x", b)
+		return appliedPosition{}, fmt.Errorf("state: damaged position: %x", b)
 	}
 	u := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
-	return position{Index(u(0)), Term(u(1)), Revision(u(2)), Revision(u(3)), u(4)}, nil
+	return appliedPosition{Index(u(0)), Term(u(1)), Revision(u(2)), Revision(u(3)), u(4)}, nil
 }
 
 // identity is written by Bootstrap, and again when the format is raised.
@@ -178,7 +178,7 @@ func Open(o Options) (*Machine, error) {
 // load returns the view of a table.
 func (m *Machine) load(t table.Table) (*View, error) {
 	v := &View{machine: m, core: &core{table: t}, Format: firstFormat}
-	at := position{revision: 1, compacted: mvcc.NeverCompacted}
+	at := appliedPosition{revision: 1, compacted: mvcc.NeverCompacted}
 	for _, row := range []struct {
 		key  []byte
 		read func([]byte) error

@@ -5,7 +5,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 

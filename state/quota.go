@@ -224,7 +224,7 @@ func (v *View) checkQuota(c Command, mode quotaMode) error {
 	adds := e.growth
 	// Only the branch that would run now counts, so that a transaction can delete although its other branch writes.
 	if txn, ok := c.Request.(*pb.TxnRequest); ok {
-		if p, err := makePlan(txn, v.keys); err == nil {
+		if p, err := resolveTxn(txn, v.keys); err == nil {
 			adds = p.growth(v)
 		}
 	}
@@ -234,8 +234,8 @@ func (v *View) checkQuota(c Command, mode quotaMode) error {
 	return nil
 }
 
-// growth returns what the operations of a plan add below the prefixes with a quota.
-func (p *plan) growth(v *View) (g growth) {
+// growth returns what the operations of p add below the prefixes with a quota.
+func (p *resolvedTxn) growth(v *View) (g growth) {
 	_ = p.each(func(op *pb.RequestOp) error {
 		if put := op.GetRequestPut(); put != nil {
 			g.add(v, put.Key, len(put.Value))

@@ -139,7 +139,7 @@ func (r *replay) txn(q *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := CheckTxn(q, 0); err != nil {
 		return nil, err
 	}
-	response, err := r.plan(q).run(r.do)
+	response, err := r.resolve(q).run(r.do)
 	if err != nil {
 		return nil, err
 	}
@@ -147,17 +147,17 @@ func (r *replay) txn(q *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return response, nil
 }
 
-// plan returns the plan that batch.recordBranches has recorded, and adds its writes to r.remaining.
-func (r *replay) plan(q *pb.TxnRequest) *plan {
-	p := &plan{succeeded: r.fact() != 0, ops: q.GetFailure()}
+// resolve returns the branches that batch.recordBranches has recorded, and adds its writes to r.remaining.
+func (r *replay) resolve(q *pb.TxnRequest) *resolvedTxn {
+	p := &resolvedTxn{succeeded: r.fact() != 0, ops: q.GetFailure()}
 	if p.succeeded {
 		p.ops = q.GetSuccess()
 	}
-	p.nested = make([]*plan, len(p.ops))
+	p.nested = make([]*resolvedTxn, len(p.ops))
 	for i, op := range p.ops {
 		switch op := op.Request.(type) {
 		case *pb.RequestOp_RequestTxn:
-			p.nested[i] = r.plan(op.RequestTxn)
+			p.nested[i] = r.resolve(op.RequestTxn)
 		case *pb.RequestOp_RequestPut:
 			r.remaining = append(r.remaining, Span{Key: op.RequestPut.Key})
 		case *pb.RequestOp_RequestDeleteRange:

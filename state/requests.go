@@ -141,7 +141,7 @@ func (b *batch) recordFlag(set bool) {
 }
 
 // recordBranches records which branch a transaction takes, and then those of its nested transactions.
-func (b *batch) recordBranches(p *plan) {
+func (b *batch) recordBranches(p *resolvedTxn) {
 	if p == nil || !b.recording {
 		return
 	}

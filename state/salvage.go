@@ -64,7 +64,7 @@ func Salvage(o Options, from string) (*Machine, Loss, error) {
 // completeSalvaged finds out what a salvaged table lacks, and adds the rows without which it could
 // not be opened.
 func completeSalvaged(t table.Table, gaps []table.Gap) (loss Loss, err error) {
-	at := position{revision: 1, compacted: mvcc.NeverCompacted}
+	at := appliedPosition{revision: 1, compacted: mvcc.NeverCompacted}
 	for _, key := range [][]byte{identityKey, configurationKey, positionKey} {
 		value, found, err := t.Get(key)
 		if err == nil && found && slices.Equal(key, positionKey) {
@@ -109,7 +109,7 @@ func completeSalvaged(t table.Table, gaps []table.Gap) (loss Loss, err error) {
 
 // surveyHistory returns the last revision that has a record, the ranges of uncompacted revisions
 // that have none, and the lease of each key that has one.
-func surveyHistory(t table.Table, at position) (
+func surveyHistory(t table.Table, at appliedPosition) (
 	last Revision, absent [][2]Revision, leased map[string]LeaseID, err error,
 ) {
 	last, leased = 1, map[string]LeaseID{}

@@ -485,7 +485,7 @@ func (m *Machine) install(stage table.Stage, next *View) error {
 // CheckSnapshot verifies a snapshot without restoring it, and returns its index and
 // term. It returns an error if the snapshot is damaged or belongs to another cluster.
 func (m *Machine) CheckSnapshot(r io.Reader) (Index, Term, error) {
-	var at position
+	var at appliedPosition
 	var err error
 	row := func(key, value []byte) {
 		if bytes.Equal(key, positionKey) {

@@ -39,12 +39,12 @@ type stagingArea struct {
 }
 
 type sealedStage struct {
-	at staging.Position
+	at staging.EntryID
 	table.Sealed
 }
 
-func (p position) entry() staging.Position {
-	return staging.Position{Index: uint64(p.index), Term: uint64(p.term)}
+func (p appliedPosition) entry() staging.EntryID {
+	return staging.EntryID{Index: uint64(p.index), Term: uint64(p.term)}
 }
 
 func (a *stagingArea) Begin() (staging.Writer, error) {
@@ -71,7 +71,7 @@ func (a *stagingArea) Receiving() bool {
 	return a.mu.writers > 0
 }
 
-func (a *stagingArea) Staged() (all []staging.Position) {
+func (a *stagingArea) Staged() (all []staging.EntryID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range a.mu.sealed {
@@ -88,7 +88,7 @@ func (a *stagingArea) add(s sealedStage) {
 }
 
 // take passes the ownership of the first matching stage to the caller. It returns nil if there is none.
-func (a *stagingArea) take(matches func(staging.Position) bool) table.Sealed {
+func (a *stagingArea) take(matches func(staging.EntryID) bool) table.Sealed {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for i, s := range a.mu.sealed {
@@ -102,7 +102,7 @@ func (a *stagingArea) take(matches func(staging.Position) bool) table.Sealed {
 
 func (a *stagingArea) Drop(upTo uint64) error {
 	for {
-		sealed := a.take(func(at staging.Position) bool { return at.Index <= upTo })
+		sealed := a.take(func(at staging.EntryID) bool { return at.Index <= upTo })
 		if sealed == nil {
 			return nil
 		}
@@ -112,12 +112,12 @@ func (a *stagingArea) Drop(upTo uint64) error {
 	}
 }
 
-func (a *stagingArea) Install(want staging.Position) error {
+func (a *stagingArea) Install(want staging.EntryID) error {
 	m := a.machine
 	if m.broken != nil {
 		return m.broken
 	}
-	sealed := a.take(func(at staging.Position) bool { return at == want })
+	sealed := a.take(func(at staging.EntryID) bool { return at == want })
 	if sealed == nil {
 		return staging.ErrNotStaged
 	}
@@ -137,7 +137,7 @@ func (a *stagingArea) Install(want staging.Position) error {
 }
 
 func (a *stagingArea) Recover() error {
-	var at position
+	var at appliedPosition
 	wanted := func(rows table.Reader) (bool, error) {
 		encoded, found, err := rows.Get(positionKey)
 		if err != nil || !found { // without a position, the transfer was incomplete
@@ -162,9 +162,9 @@ func (w stagingWriter) Discard() error {
 	return w.discard()
 }
 
-func (w stagingWriter) Finish(want staging.Position) error {
+func (w stagingWriter) Finish(want staging.EntryID) error {
 	defer w.area.countWriters(-1)
-	err := w.checkPosition(want)
+	err := w.checkEntry(want)
 	if err == nil && slices.Contains(w.area.Staged(), want) {
 		return w.discard() // A repeated snapshot has the same rows, and the log may already depend on the first one.
 	}
@@ -233,8 +233,8 @@ func (w *snapshotWriter) commitLarge() error {
 	return w.stage.Flush()
 }
 
-// checkPosition returns an error unless the snapshot has ended, and is of the given entry.
-func (w *snapshotWriter) checkPosition(want staging.Position) error {
+// checkEntry returns an error unless the snapshot has ended, and is of the given entry.
+func (w *snapshotWriter) checkEntry(want staging.EntryID) error {
 	if err := w.checkEnded(); err != nil {
 		return err
 	}

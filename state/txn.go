@@ -11,17 +11,17 @@ import (
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 
-// plan is a transaction after its comparisons were evaluated: the operations that will
+// A resolvedTxn is a transaction after its comparisons were evaluated: the operations that will
 // be executed. All comparisons, also those of nested transactions, see the state before
 // the transaction.
-type plan struct {
+type resolvedTxn struct {
 	succeeded bool
 	ops       []*pb.RequestOp
-	nested    []*plan // nested[i] is the plan of ops[i], nil if that is not a transaction
+	nested    []*resolvedTxn // nested[i] is ops[i] resolved, or nil if that is not a transaction
 }
 
-func makePlan(q *pb.TxnRequest, v mvcc.View) (*plan, error) {
-	p := &plan{succeeded: true, ops: q.GetSuccess()}
+func resolveTxn(q *pb.TxnRequest, v mvcc.View) (*resolvedTxn, error) {
+	p := &resolvedTxn{succeeded: true, ops: q.GetSuccess()}
 	for _, c := range q.GetCompare() {
 		ok, err := holds(c, v)
 		if err != nil {
@@ -35,10 +35,10 @@ func makePlan(q *pb.TxnRequest, v mvcc.View) (*plan, error) {
 	for i, op := range p.ops {
 		if t, ok := op.Request.(*pb.RequestOp_RequestTxn); ok {
 			if p.nested == nil {
-				p.nested = make([]*plan, len(p.ops))
+				p.nested = make([]*resolvedTxn, len(p.ops))
 			}
 			var err error
-			if p.nested[i], err = makePlan(t.RequestTxn, v); err != nil {
+			if p.nested[i], err = resolveTxn(t.RequestTxn, v); err != nil {
 				return nil, err
 			}
 		}
@@ -100,9 +100,9 @@ func holdsFor(c *pb.Compare, p mvcc.Pair) (bool, error) {
 	return true, nil
 }
 
-// each calls visit for the operations of a plan, including those of nested transactions,
+// each calls visit for the operations of p, including those of nested transactions,
 // until it returns an error.
-func (p *plan) each(visit func(*pb.RequestOp) error) error {
+func (p *resolvedTxn) each(visit func(*pb.RequestOp) error) error {
 	for i, op := range p.ops {
 		var err error
 		if p.nested != nil && p.nested[i] != nil {
@@ -117,8 +117,8 @@ func (p *plan) each(visit func(*pb.RequestOp) error) error {
 	return nil
 }
 
-// run executes the operations of a plan with do and returns the response.
-func (p *plan) run(do func(*pb.RequestOp) (*pb.ResponseOp, error)) (*pb.TxnResponse, error) {
+// run executes the operations of p with do and returns the response.
+func (p *resolvedTxn) run(do func(*pb.RequestOp) (*pb.ResponseOp, error)) (*pb.TxnResponse, error) {
 	response := &pb.TxnResponse{
 		Header:    new(pb.ResponseHeader),
 		Succeeded: p.succeeded,
@@ -167,7 +167,7 @@ func (b *batch) txn(q *pb.TxnRequest) (Outcome, error) {
 			return refused(err)
 		}
 	}
-	p, err := makePlan(q, before)
+	p, err := resolveTxn(q, before)
 	if err != nil {
 		return Outcome{}, err
 	}

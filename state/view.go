@@ -104,7 +104,7 @@ func (v *View) Large(q *pb.RangeRequest) bool { return v.keys.Large(q) }
 // write.
 func (v *View) Txn(q *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return Newest(v, func(v *View) (*pb.TxnResponse, error) {
-		p, err := makePlan(q, v.keys)
+		p, err := resolveTxn(q, v.keys)
 		if err != nil {
 			return nil, err
 		}

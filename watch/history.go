@@ -14,7 +14,7 @@ import (
 // history reads past events for the unsynced cursors of a stream.
 type history struct {
 	unsynced []*cursor
-	turn     bool // a piece was read since the queue was last taken
+	wasRead  bool // a piece was read since the queue was last taken
 
 	// The current piece.
 	group  []*cursor // the cursors for which the piece is read

@@ -494,7 +494,7 @@ func (s *Stream) Try(ctx context.Context) (m Message, ok bool, err error) {
 		}
 		// A piece of history and the queue take turns: neither delays the other, and a
 		// cancellation in the queue ends the reading of history.
-		if s.history.turn = !s.history.turn; s.history.turn {
+		if s.history.wasRead = !s.history.wasRead; s.history.wasRead {
 			if err := s.readHistory(ctx); err != nil {
 				return Message{}, false, err
 			}

@@ -42,8 +42,8 @@ func UntilReplaced(ctx context.Context, c *clientv3.Client) (_ context.Context, 
 	status, ended := StatusOf(ctx, c), make(chan struct{})
 	go func() {
 		defer close(ended)
-		for known := positionOf(status); pause.For(ctx, replacedInterval); {
-			switch now := positionOf(StatusOf(ctx, c)); {
+		for known := storeRevisionOf(status); pause.For(ctx, replacedInterval); {
+			switch now := storeRevisionOf(StatusOf(ctx, c)); {
 			case now.Revision == 0: // no member has responded
 			case known.Revision == 0 || now.Continues(known):
 				now.ID = cmp.Or(now.ID, known.ID)
@@ -56,14 +56,14 @@ func UntilReplaced(ctx context.Context, c *clientv3.Client) (_ context.Context, 
 	return ctx, func() { cancel(nil); <-ended }
 }
 
-func positionOf(status *pb.StatusResponse) lineage.Position {
-	return lineage.PositionOf(status.GetHeader(), lineage.OfStatus(status).ID)
+func storeRevisionOf(status *pb.StatusResponse) lineage.StoreRevision {
+	return lineage.StoreRevisionOf(status.GetHeader(), lineage.OfStatus(status).ID)
 }
 
 // hasGoneBack makes a linearizable read, because a member whose status has a lower revision may only be behind.
-func hasGoneBack(ctx context.Context, c *clientv3.Client, known lineage.Position) bool {
+func hasGoneBack(ctx context.Context, c *clientv3.Client, known lineage.StoreRevision) bool {
 	ctx, cancel := context.WithTimeout(ctx, replacedInterval)
 	defer cancel()
 	r, err := c.Get(ctx, "\x00", clientv3.WithCountOnly())
-	return err == nil && !lineage.PositionOf(r.Header, known.ID).Continues(known)
+	return err == nil && !lineage.StoreRevisionOf(r.Header, known.ID).Continues(known)
 }

@@ -95,8 +95,8 @@ func (d *download) startWith(b archive.Backup) (content *etcdfile.File, err erro
 	return d.base.content, nil
 }
 
-// plan lists the backup and the changes that a restore loads.
-type plan struct {
+// A selection lists the backup and the changes that a restore loads.
+type selection struct {
 	base    *etcdfile.File
 	changes []step
 	whole   *etcdfile.File // the newest file that is loaded completely
@@ -130,7 +130,7 @@ const (
 // chooseRetrying is choose with several attempts: the store may have an outage, and a server that still runs may
 // replace a file of changes after it was listed. An archive that cannot be listed at first is an error at once, because
 // its location is probably wrong.
-func (d *download) chooseRetrying(ctx context.Context) (all archive.Content, p *plan, err error) {
+func (d *download) chooseRetrying(ctx context.Context) (all archive.Content, p *selection, err error) {
 	all, err = d.archive.List(ctx)
 	for attempt := 1; err == nil; attempt++ {
 		if p, err = d.choose(all); !errors.Is(err, archive.ErrUnreadable) || attempt == readAttempts {
@@ -152,7 +152,7 @@ func (d *download) listAfterOutage(ctx context.Context) (archive.Content, error)
 }
 
 // choose fetches the backup and the changes that the options ask for. It replaces what an earlier call has fetched.
-func (d *download) choose(all archive.Content) (*plan, error) {
+func (d *download) choose(all archive.Content) (*selection, error) {
 	own, err := all.Select(d.o.History)
 	if err != nil {
 		return nil, err
@@ -177,7 +177,7 @@ func (d *download) choose(all archive.Content) (*plan, error) {
 }
 
 // fetch downloads a backup and the changes that continue it, up to the requested time or revision.
-func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, error) {
+func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*selection, error) {
 	d.total = base.Size
 	for _, x := range changes {
 		d.total += x.Size
@@ -186,7 +186,7 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{base: from, whole: from, wholeName: base, revision: base.Revision, time: base.Time, history: base.History}
+	p := &selection{base: from, whole: from, wholeName: base, revision: base.Revision, time: base.Time, history: base.History}
 	for _, x := range changes {
 		if p.revision == d.o.Revision {
 			break
@@ -229,7 +229,7 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 }
 
 // loadBase loads the keys and leases of the backup, and the users of the wanted state.
-func (p *plan) loadBase(ctx context.Context, l *state.Loader) error {
+func (p *selection) loadBase(ctx context.Context, l *state.Loader) error {
 	if err := backup.LoadUsers(p.users, l); err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func (p *plan) loadBase(ctx context.Context, l *state.Loader) error {
 }
 
 // loadChanges loads the changes that follow the backup. Call it after loadBase.
-func (p *plan) loadChanges(ctx context.Context, m *state.Machine, l *state.Loader, o *ArchiveOptions) error {
+func (p *selection) loadChanges(ctx context.Context, m *state.Machine, l *state.Loader, o *ArchiveOptions) error {
 	for i, s := range p.changes {
 		o.Progress("Applying changes", int64(i), int64(len(p.changes)))
 		if err := backup.LoadChanges(ctx, s.from, l, state.Revision(s.after), state.Revision(s.to)); err != nil {

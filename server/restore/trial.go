@@ -91,7 +91,7 @@ func Try(ctx context.Context, o ArchiveOptions, cluster ClusterHash) (t Trial, e
 }
 
 // compareBase compares the loaded backup with its file.
-func (p *plan) compareBase(m *state.Machine, l *state.Loader) error {
+func (p *selection) compareBase(m *state.Machine, l *state.Loader) error {
 	if err := l.Commit(); err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func compactLike(cluster ClusterHash, m *state.Machine, l *state.Loader) (hash u
 // compareChanges checks the restored changes against the hash in each file's name, and returns the number of files
 // checked. A hash also covers the revision before the file's first change, so a file is skipped if that revision may
 // have been compacted.
-func (p *plan) compareChanges(m *state.Machine) (compared int, err error) {
+func (p *selection) compareChanges(m *state.Machine) (compared int, err error) {
 	s, err := m.Snapshot()
 	if err != nil {
 		return 0, err

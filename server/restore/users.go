@@ -46,8 +46,8 @@ func (u *users) SetAdminRecords(records []state.AdminRecord) error {
 	return nil
 }
 
-// chooseUsers sets the users of a plan, and its warning. following are the files of changes after p.whole.
-func (d *download) chooseUsers(p *plan, following []archive.Backup, all archive.Content) error {
+// chooseUsers sets the users of a selection, and its warning. following are the files of changes after p.whole.
+func (d *download) chooseUsers(p *selection, following []archive.Backup, all archive.Content) error {
 	certain, err := readUsers(p.wholeName, p.whole)
 	if err != nil {
 		return err
@@ -88,8 +88,8 @@ func (d *download) chooseUsers(p *plan, following []archive.Backup, all archive.
 	return d.ctx.Err()
 }
 
-// usersOf returns the users in a file, which it fetches unless the plan has it.
-func (d *download) usersOf(p *plan, b archive.Backup) (*users, error) {
+// usersOf returns the users in a file, which it fetches unless the selection has it.
+func (d *download) usersOf(p *selection, b archive.Backup) (*users, error) {
 	if i := slices.IndexFunc(p.changes, func(s step) bool { return s.name == b }); i >= 0 {
 		return readUsers(b, p.changes[i].from)
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -67,7 +67,7 @@ func TestRoutes_NeedTheDescribedPermission(t *testing.T) {
 			for _, p := range permissions {
 				if roles, ok := strings.CutPrefix(p, "role "); ok {
 					matches = append(matches, []string{p, "role ", strings.Fields(roles)[0]})
-				} else if p != coord.AnyUser && p != coord.NoLogin {
+				} else if p != route.AnyUser && p != route.NoLogin {
 					matches = append(matches, []string{p, "", strings.ReplaceAll(p, "NAME", "name")})
 				}
 			}
@@ -76,36 +76,36 @@ func TestRoutes_NeedTheDescribedPermission(t *testing.T) {
 		}
 		return users[key]
 	}
-	for _, route := range describedRoutes(t) {
-		if route.method != http.MethodGet && slices.Contains([]string{"/session", "/password"}, route.path) {
+	for _, row := range describedRoutes(t) {
+		if row.method != http.MethodGet && slices.Contains([]string{"/session", "/password"}, row.path) {
 			continue // their credentials are in the body
 		}
-		described := route.Permission[0]
+		described := row.Permission[0]
 		for _, c := range []struct {
 			user   string
 			denied bool
 		}{
-			{"", described != coord.NoLogin},
-			{userWith(nil), described != coord.NoLogin && described != coord.AnyUser},
-			{userWith(route.Permission), false},
+			{"", described != route.NoLogin},
+			{userWith(nil), described != route.NoLogin && described != route.AnyUser},
+			{userWith(row.Permission), false},
 		} {
 			if strings.HasPrefix(described, "role root") && !c.denied {
 				continue // root may do everything, including what would disturb the other requests
 			}
-			status := r.call(t, route, c.user)
+			status := r.call(t, row, c.user)
 			if denied := status == http.StatusUnauthorized || status == http.StatusForbidden; denied != c.denied {
-				t.Errorf("%s %s needs %q, but has status %d for the user %q", route.method, route.path, route.Permission, status, c.user)
+				t.Errorf("%s %s needs %q, but has status %d for the user %q", row.method, row.path, row.Permission, status, c.user)
 			}
 		}
 	}
 }
 
 // call sends a request with the placeholders of the permissions as its parameters, and returns the status.
-func (r *reader) call(t *testing.T, route describedRoute, user string) int {
+func (r *reader) call(t *testing.T, row describedRoute, user string) int {
 	t.Helper()
 	values := map[string]string{"name": "name", "key": "KEY", "prefix": "/FOLDER/", "fence": "name:1", "wait": "0", "receipt": "1-1-1"}
-	path, query := route.path, url.Values{}
-	for _, p := range route.Parameters {
+	path, query := row.path, url.Values{}
+	for _, p := range row.Parameters {
 		value, known := values[p.Name]
 		if !known {
 			value = "1"
@@ -117,13 +117,13 @@ func (r *reader) call(t *testing.T, route describedRoute, user string) int {
 		}
 	}
 	body := ""
-	if route.ID == "releaseEdit" {
+	if row.ID == "releaseEdit" {
 		body = fmt.Sprintf(`{"key": %q}`, base64.StdEncoding.EncodeToString([]byte("/FOLDER/a")))
-	} else if route.ID == "enqueueBatch" {
+	} else if row.ID == "enqueueBatch" {
 		body = `{"jobs": [{}]}`
 	}
 	address := "http://" + r.server.ClientAddr + "/api/v1" + path + "?" + query.Encode()
-	request, err := http.NewRequestWithContext(t.Context(), route.method, address, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(t.Context(), row.method, address, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -122,7 +122,7 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 		Paths map[string]struct {
 			Get *struct {
 				Parameters  []parameter
-				Consistency coord.Consistency `yaml:"x-consistency"`
+				Consistency route.Consistency `yaml:"x-consistency"`
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 				continue
 			}
 			described, exempt := methods.Get.Consistency, aboutTheMember.MatchString(path)
-			if exempt != (described == coord.Diagnostic) {
+			if exempt != (described == route.Diagnostic) {
 				t.Errorf("%s is described as %s", path, described)
 			}
 			if exempt {
@@ -163,7 +163,7 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 			}
 			status, marked := get(stale, path)
 			// A cached route fails too if the member has no copy yet.
-			if fails := status >= http.StatusInternalServerError; described != coord.Cached && fails != (described == coord.Linearizable) {
+			if fails := status >= http.StatusInternalServerError; described != route.Cached && fails != (described == route.Linearizable) {
 				t.Errorf("%s is described as %s, but has status %d without a quorum", path, described, status)
 			}
 			if marked && status == http.StatusOK {

@@ -647,7 +647,7 @@ var mutants = []mutant{
 		like: "22013: the clients of a leader with a slow disk time out",
 		file: "replica/raftloop.go",
 		edits: []string{
-			`l.hasTurn = true`,
+			`l.mayPropose = true`,
 			``,
 		},
 		foundBy: []suite{{"test/sim", "^TestFairnessSeeds$"}},
@@ -715,7 +715,7 @@ var mutants = []mutant{
 			`if next.Index <= old.Index {`,
 			`if old.Index > 0 {
 				batch := stage.Batch()
-				batch.Set(positionKey, position{old.Index, old.Term, old.Revision, old.Compacted, old.Checksum}.append(nil))
+				batch.Set(positionKey, appliedPosition{old.Index, old.Term, old.Revision, old.Compacted, old.Checksum}.append(nil))
 				_ = batch.Commit()
 			}
 			if next.Index <= old.Index {`,
@@ -1087,7 +1087,7 @@ var mutants = []mutant{
 	{
 		name: "locks and elections are entered without a right",
 		like: "a refused lock leaves a lease",
-		file: "api/internal/v3/queue.go",
+		file: "api/internal/v3/lockqueue.go",
 		edits: []string{
 			`return a.ReadWrite(p.queue.Key, p.queue.End)`,
 			`return nil`,
@@ -1163,8 +1163,8 @@ var mutants = []mutant{
 		like: "a watcher that is far behind receives everything up to the present",
 		file: "watch/stream.go",
 		edits: []string{
-			`s.history.turn = !s.history.turn; s.history.turn {`,
-			`s.history.turn = true; s.history.turn {`,
+			`s.history.wasRead = !s.history.wasRead; s.history.wasRead {`,
+			`s.history.wasRead = true; s.history.wasRead {`,
 		},
 		foundBy: []suite{{"watch", "HistoryEndsWithRight"}},
 	},

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/test/internal/cluster"
@@ -20,7 +21,7 @@ import (
 
 // host runs the logic of queues in the test, as a proxy does.
 func host(t testing.TB) *queue.Module {
-	m := queue.NewModule(coord.Host{Metrics: new(metric.Registry)})
+	m := queue.NewModule(route.Host{Metrics: new(metric.Registry)})
 	var running sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	running.Go(func() { m.Run(ctx) })

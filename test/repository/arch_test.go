@@ -23,14 +23,15 @@ const (
 )
 
 // levels lists the packages from the lowest level to the highest. A package may import those of its own level and of
-// lower ones. Groups that are separated by "|" do not import each other. "x..." means x and the packages below it, and
-// the longest pattern that matches a package determines its level. ARCHITECTURE.md describes the levels.
+// lower ones. "|" separates the groups a and b of a level, which do not import each other. A group b runs in clients, so it
+// imports no group a of a lower level either. "x..." means x and the packages below it, and the longest pattern that matches
+// a package determines its level. ARCHITECTURE.md describes the levels.
 var levels = []string{
 	"fault metric internal/base...",
-	"internal/rules...",
+	"internal/rules... internal/format/queuepb",
 	"audit config latency listen rpc tracing wal web internal/format...",
-	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/dataloss internal/rules/failstop internal/rules/standby | client internal/connect... internal/recipe...",
-	"api... console proxy... internal/serve...",
+	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/dataloss internal/rules/failstop internal/rules/standby | internal/connect... internal/recipe...",
+	"api... console proxy... internal/serve... | client internal/connect/cluster internal/recipe/registrar internal/recipe/worker",
 	"cmd... ctl... dev kvorum kvorumtest server... internal/cli... internal/devcluster",
 	"examples... test... internal/testenv...",
 }
@@ -56,6 +57,9 @@ var forbiddenImports = []struct {
 	{"api/internal/gate", module + "/internal/recipe...", "what admission knows about recipes is in package quotaclass"},
 	{"watch", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "watch distributes events; it does not depend on consensus or network"},
 	{"leader", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "the tasks of the leader propose commands through a function that member provides"},
+	{"internal/base...", "go.etcd.io/...", "the libraries in base know nothing of etcd's API or of Raft"},
+	{"internal/rules...", "os... net/http... log... google.golang.org/grpc...", "rules decide; their callers do the I/O"},
+	{"internal/format...", "go.etcd.io/etcd/client/... " + module + "/config", "formats encode and decode; they depend on neither a cluster nor settings"},
 	{"internal/connect...", module + "/internal/recipe... " + module + "/internal/format/folder", "reaching a cluster does not depend on what is stored in it"},
 	{"proxy...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api... " + module + "/watch " + module + "/peer", "a proxy uses the public APIs only"},
 	{"ctl...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api...", "the command line client uses the public APIs only"},
@@ -160,7 +164,10 @@ func place(name string) (level, group int) {
 func mayImport(importer, imported string) bool {
 	from, fromGroup := place(importer)
 	to, toGroup := place(imported)
-	return to < from || to == from && toGroup == fromGroup
+	if to == from || fromGroup > 0 && to >= 0 && strings.Contains(levels[to], "|") {
+		return to <= from && toGroup == fromGroup
+	}
+	return to < from
 }
 
 // forbidden returns why forbiddenImports forbids an import, or "".
@@ -322,6 +329,12 @@ func TestImportRules(t *testing.T) {
 		{"internal/recipe/lock", "state"},
 		{"member", "internal/recipe/kv"},
 		{"internal/connect/view", "internal/recipe/lock"},
+		{"internal/connect/coord", "internal/recipe/route"},
+		{"internal/recipe/queue", "internal/recipe/worker"},
+		{"api", "client"},
+		{"client", "state"},
+		{"client", "internal/serve/router"},
+		{"internal/rules/queueplan", "internal/format/requestid"},
 		{"internal/base/pause", "rpc"},
 		{"internal/rules/health", "internal/rules/failstop"},
 	} {

@@ -118,7 +118,7 @@ func (m *member) engineDamaged(err error) error {
 // activate does what Member.activate does in package member.
 func (m *member) activate(log replica.LogSummary) error {
 	if log.Mark.Index > uint64(m.state.View().Index) {
-		if err := m.findReceived(staging.Position{Index: log.Mark.Index, Term: log.Mark.Term}); err != nil {
+		if err := m.findReceived(staging.EntryID{Index: log.Mark.Index, Term: log.Mark.Term}); err != nil {
 			return m.engineDamaged(err)
 		}
 	}
@@ -307,7 +307,7 @@ func receivedFile(index uint64) string { return fmt.Sprint(receivedDir, "/", ind
 // often damaged: before the check on any member, or afterwards if the member can be repaired.
 func (m *member) storeReceived(metadata *raftpb.SnapshotMetadata, data []byte) bool {
 	w, d := m.w, m.engine.disk
-	at := staging.Position{Index: metadata.GetIndex(), Term: metadata.GetTerm()}
+	at := staging.EntryID{Index: metadata.GetIndex(), Term: metadata.GetTerm()}
 	lying := w.nemesis.lying && (!w.nemesis.over || w.nemesis.final)
 	garbled := lying && w.fate.IntN(3) == 0
 	if garbled {
@@ -341,7 +341,7 @@ func (m *member) storeReceived(metadata *raftpb.SnapshotMetadata, data []byte) b
 }
 
 // stage builds a table from a snapshot, as package peer does with the chunks that arrive.
-func (m *member) stage(at staging.Position, data []byte) error {
+func (m *member) stage(at staging.EntryID, data []byte) error {
 	writer, err := m.state.Staging().Begin()
 	if err != nil {
 		return err
@@ -355,7 +355,7 @@ func (m *member) stage(at staging.Position, data []byte) error {
 }
 
 // storeFile writes a snapshot to a file, and keeps that if it passes its check.
-func (m *member) storeFile(at staging.Position, data []byte) error {
+func (m *member) storeFile(at staging.EntryID, data []byte) error {
 	d := m.engine.disk
 	f, err := d.Create(receivedFile(at.Index), vfs.WriteCategoryUnspecified)
 	if err == nil {
@@ -387,7 +387,7 @@ func garble(rng *rand.Rand, file []byte) []byte {
 }
 
 // findReceived does what receivedSnapshots.find does in package member.
-func (m *member) findReceived(at staging.Position) error {
+func (m *member) findReceived(at staging.EntryID) error {
 	if !m.usesPebble() {
 		return m.checkFile(at.Index)
 	}
@@ -415,7 +415,7 @@ func (m *member) checkFile(index uint64) error {
 func (m *member) restoreReceived(index, term uint64) error {
 	d := m.engine.disk
 	if area := m.state.Staging(); m.usesPebble() {
-		if err := area.Install(staging.Position{Index: index, Term: term}); err != nil {
+		if err := area.Install(staging.EntryID{Index: index, Term: term}); err != nil {
 			return m.engineDamaged(err)
 		}
 		return area.Drop(index)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -41,12 +41,12 @@ type Write struct {
 	work     int64 // see workMax
 	weight   int64 // its share of the client's window: see writeWindow
 
-	waited bool // it has waited for its turn
+	waited bool // it has waited for room in its client's window
 	full   bool // the storage quota is exhausted, so an alarm is proposed instead
 
 	// What a write with mayWait holds until release.
 	held struct {
-		turn      time.Time // when its turn began; zero: it has none
+		entered   time.Time // when it entered its client's window; zero if it has not
 		diskBytes int64
 		work      int64
 		memory    func() // releases the reserved memory; nil if there is none
@@ -64,8 +64,8 @@ func (ws *Writes) admit(ctx context.Context, w *Write) error {
 	if err := ws.checkCost(w); err != nil {
 		return err
 	}
-	// The turn comes before the other checks, which may be outdated after the wait.
-	if err := ws.awaitTurn(ctx, w); err != nil {
+	// The window comes before the other checks, which may be outdated after the wait.
+	if err := ws.awaitWindow(ctx, w); err != nil {
 		return err
 	}
 	if err := ws.checkSpace(w); err != nil {
@@ -106,8 +106,8 @@ func (ws *Writes) release(w *Write) {
 		ws.work.Release(w.held.work)
 	}
 	ws.space.reserved.Add(-w.held.diskBytes)
-	if !w.held.turn.IsZero() {
-		w.client.endWrite(w.weight, w.held.turn)
+	if !w.held.entered.IsZero() {
+		w.client.endWrite(w.weight, w.held.entered)
 	}
 }
 
@@ -162,8 +162,8 @@ func (ws *Writes) checkCost(w *Write) error {
 	return nil
 }
 
-// awaitTurn waits for the turn of the write's client, within the request timeout.
-func (ws *Writes) awaitTurn(ctx context.Context, w *Write) error {
+// awaitWindow waits for room in the window of the write's client, within the request timeout.
+func (ws *Writes) awaitWindow(ctx context.Context, w *Write) error {
 	if class := w.command.Kind.Class(); class != state.ChangesKeys && class != state.ChangesLeases {
 		return nil
 	}
@@ -171,7 +171,7 @@ func (ws *Writes) awaitTurn(ctx context.Context, w *Write) error {
 		return nil // it would wait for its own write
 	}
 	if !w.mayWait {
-		if !w.client.hasTurn(writing, w.weight, w.began) {
+		if !w.client.hasRoom(writing, w.weight, w.began) {
 			return errMustWait
 		}
 		return nil
@@ -179,9 +179,9 @@ func (ws *Writes) awaitTurn(ctx context.Context, w *Write) error {
 	now := time.Now()
 	w.client = ws.clients.Of(ctx)
 	w.client.Competes(now)
-	if w.client.hasTurn(writing, w.weight, now) {
+	if w.client.hasRoom(writing, w.weight, now) {
 		w.client.take(writing, w.weight)
-		w.held.turn = now
+		w.held.entered = now
 		return nil
 	}
 	limited, cancel := ws.limiter.Limited(ctx)
@@ -190,9 +190,9 @@ func (ws *Writes) awaitTurn(ctx context.Context, w *Write) error {
 		if ctx.Err() != nil {
 			return err
 		}
-		return ws.reject(w, fairTurns)
+		return ws.reject(w, fairWindow)
 	}
-	w.waited, w.held.turn = true, time.Now()
+	w.waited, w.held.entered = true, time.Now()
 	return nil
 }
 

@@ -36,7 +36,7 @@ type ClientID struct {
 	Address netip.Addr
 }
 
-// Client is the unit of fair turns. Its methods may be called concurrently.
+// Client is the unit of fair scheduling. Its methods may be called concurrently.
 type Client struct {
 	// Immutable.
 	ClientID

@@ -82,12 +82,12 @@ type Options struct {
 type Gate struct {
 	*Limiter
 
-	Admission *Admission // whether this member may serve a request in its present condition
-	HandBack  *HandBack  // whether a call should go to another member instead
-	Auth      *Auth      // who sends a request, and what it may do
-	Clients   *Clients   // the turns and the usage of each user or address
-	Seats     *Seats     // when a client may send its background work
-	Open      *OpenCalls // streams and waiting calls, which may have to be ended
+	Admission *Admission      // whether this member may serve a request in its present condition
+	HandBack  *HandBack       // whether a call should go to another member instead
+	Auth      *Auth           // who sends a request, and what it may do
+	Clients   *Clients        // the windows and the usage of each user or address
+	Slots     *AdmissionSlots // when a client may send its background work
+	Open      *OpenCalls      // streams and waiting calls, which may have to be ended
 	Audit     *Audit
 	Memory    *Memory
 	Reads     *Reads
@@ -106,7 +106,7 @@ func New(o Options, b Backend) *Gate {
 	g.Auth = &Auth{backend: b, tokens: o.Tokens, jwt: o.JWT, certificateUsers: o.CertificateUsers, audit: o.Audit}
 	g.HandBack = &HandBack{backend: b, limiter: g.Limiter, admission: g.Admission, auth: g.Auth}
 	g.Clients = newClients(o, b, g.Limiter, g.Auth)
-	g.Seats = new(Seats)
+	g.Slots = new(AdmissionSlots)
 	g.Open = newOpenCalls(b, g.Auth)
 	g.Audit = &Audit{log: o.Audit, backend: b, auth: g.Auth}
 	g.Memory = newMemory(o, g.Limiter)

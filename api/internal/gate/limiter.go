@@ -39,7 +39,7 @@ func newLimit(name string, f *fault.Fault, remedy string) *limit {
 
 var (
 	waitingRequests = newLimit("waiting-requests", fault.TooManyRequests, "raise --max-waiting-requests or --max-waiting-bytes")
-	fairTurns       = newLimit("fair-turns", fault.Timeout, "send fewer writes at a time; kvorum top shows the client")
+	fairWindow      = newLimit("fair-turns", fault.Timeout, "send fewer writes at a time; kvorum top shows the client")
 	requestMemory   = newLimit("request-memory", fault.TooMuchMemory, "raise --max-request-memory")
 	leaseMemory     = newLimit("request-memory", fault.LeaseTooLarge, "raise --max-request-memory, or use several leases")
 	transactionCost = newLimit("transaction-cost", fault.TxnTooCostly, "split the transaction")

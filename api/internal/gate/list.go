@@ -18,7 +18,7 @@ type List struct {
 }
 
 // List begins to read r, which has no filters, from view, if the client may read all of its keys. All pieces are of one
-// revision. A long list takes turns with the client's other scans.
+// revision. Each later piece waits in the client's window for scans.
 func (rs *Reads) List(ctx context.Context, view *state.View, r *pb.RangeRequest) (List, error) {
 	if r.CountOnly || r.SortTarget != pb.RangeRequest_KEY {
 		whole, err := rs.Range(ctx, view, r)
@@ -38,10 +38,10 @@ func (rs *Reads) List(ctx context.Context, view *state.View, r *pb.RangeRequest)
 
 	isFirst := true
 	return List{counted, func(visit func(pair []byte) bool) (bool, error) {
-		turn := LargeRead{Reads: rs, Context: ctx}
-		defer turn.End()
+		read := LargeRead{Reads: rs, Context: ctx}
+		defer read.End()
 		if !isFirst {
-			if err := turn.Scan(); err != nil {
+			if err := read.Scan(); err != nil {
 				return false, err
 			}
 		}

@@ -12,13 +12,13 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A Part is one of several plans that share a Raft entry.
+// A Part is one of several queue commands that share a Raft entry.
 type Part struct {
 	Command proto.Message
-	Request []byte // see Plan.Request
+	Request []byte // see QueueCommand.Request
 	Index   int    // see requestid.OfPart
 
-	// The results of Plans.Propose.
+	// The results of QueueWrites.Propose.
 	Response proto.Message
 	Refusal  error
 }
@@ -29,12 +29,12 @@ type part struct {
 	outcome state.Outcome
 }
 
-// ProposeAll proposes plans in one entry, and sets their results. It admits them as one write with the outline of all, so they weigh
-// as much as that transaction. An error concerns all plans.
-func (ps *Plans) ProposeAll(ctx context.Context, kind state.Kind, outline *pb.TxnRequest, plans []Part) error {
-	ws := ps.gate.Writes
-	whole := &Write{command: state.Command{Kind: kind, Request: outline}, began: time.Now(), parts: make([]part, len(plans))}
-	for i, p := range plans {
+// ProposeAll proposes commands in one entry, and sets their results. It admits them as one write with the outline of all, so they weigh
+// as much as that transaction. An error concerns all commands.
+func (qs *QueueWrites) ProposeAll(ctx context.Context, kind state.Kind, outline *pb.TxnRequest, parts []Part) error {
+	ws := qs.gate.Writes
+	whole := &Write{command: state.Command{Kind: kind, Request: outline}, began: time.Now(), parts: make([]part, len(parts))}
+	for i, p := range parts {
 		encoded, err := proto.Marshal(p.Command)
 		if err != nil {
 			return err
@@ -46,18 +46,18 @@ func (ps *Plans) ProposeAll(ctx context.Context, kind state.Kind, outline *pb.Tx
 		whole.size += len(encoded)
 	}
 	ws.estimate(whole)
-	ps.begin()
+	qs.begin()
 	out, err := ws.propose(ctx, whole)
 	if err != nil {
-		_, err = ps.end(ctx, whole, outline, &out, err)
+		_, err = qs.end(ctx, whole, outline, &out, err)
 		return err
 	}
 	for i := range whole.parts {
 		if i > 0 {
-			ps.begin()
+			qs.begin()
 		}
 		p := &whole.parts[i]
-		plans[i].Response, plans[i].Refusal = ps.end(ctx, &p.Write, outline, &p.outcome, errorOf(kind, &p.outcome))
+		parts[i].Response, parts[i].Refusal = qs.end(ctx, &p.Write, outline, &p.outcome, errorOf(kind, &p.outcome))
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ type groupProposer interface {
 	ProposeTogether(ctx context.Context, commands ...[]byte) ([]state.Outcome, error)
 }
 
-// A prelude is a command that precedes a write in its Raft entry. It passes the same checks, but shares the write's turn. If it does
+// A prelude is a command that precedes a write in its Raft entry. It passes the same checks, but shares the write's window. If it does
 // not pass them, the write is proposed alone.
 type prelude struct {
 	Write

@@ -101,7 +101,7 @@ type LargeRead struct {
 	Reads   *Reads
 	Context context.Context
 	done    func()
-	scanner *Client // the client whose scanning turn this read holds, or nil
+	scanner *Client // the client whose window for scans this read occupies, or nil
 	release func()  // releases the memory reserved for a range; nil if there is none
 }
 
@@ -115,7 +115,7 @@ func (l *LargeRead) Scan() error {
 	return err
 }
 
-// endScan ends the turn for scanning, if the read has one.
+// endScan removes the read from the window for scans, if it is there.
 func (l *LargeRead) endScan() {
 	if l.scanner != nil {
 		l.scanner.release(scanning, 1)
@@ -213,7 +213,7 @@ func (rs *Reads) StartText(ctx context.Context, large bool) (done func(), err er
 	return rs.start(ctx, large, largeText, rs.text)
 }
 
-// start waits for the client's turn, and then for one of the slots that all clients share.
+// start waits for room in the client's window, and then for one of the slots that all clients share.
 func (rs *Reads) start(ctx context.Context, large bool, r resource, slots chan struct{}) (done func(), err error) {
 	if !large {
 		return func() {}, nil

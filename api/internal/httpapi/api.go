@@ -1,5 +1,5 @@
 // Package httpapi has the routes below /api/v1 that need a member's own state, such as the history of keys and the
-// health of the cluster. The router of package coord serves them, and docs/api.md describes them.
+// health of the cluster. Package router serves them, and docs/api.md describes them.
 //
 // A request is admitted, checked and recorded like the request of etcd's API that reads or
 // changes the same: see gate.Calls.
@@ -65,7 +65,7 @@ type Options struct {
 	Version      string            // kvorum's version
 	Certificate  func() time.Time  // when this member's certificate expires; zero without TLS
 	Backups      Backups           // nil: there are none
-	Follower     Follower          // nil: unknown
+	Follow       FollowStatus      // nil: unknown
 	Services     *services.Module
 	Passwords    *password.Passwords
 	Machine      func() host.Facts
@@ -81,8 +81,8 @@ type Options struct {
 	RequestBytesMax int // maximum size of one proposal
 }
 
-// Follower knows how this cluster follows another one.
-type Follower interface {
+// FollowStatus reports how this cluster follows another one.
+type FollowStatus interface {
 	Status(ctx context.Context) *followpb.StatusResponse
 }
 

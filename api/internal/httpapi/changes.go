@@ -120,7 +120,7 @@ func (b browser) deleted(r *request) (*apiclient.DeletedPage, error) {
 		for _, part := range r.below(r.Params.Get("prefix")) {
 			found = append(found, r.keys.Deleted(part, r.keys.Revision+1, offset+limit+1)...)
 		}
-		done() // values may wait for another turn
+		done() // values may wait for another slot
 		slices.SortFunc(found, func(a, b state.Version) int {
 			return cmp.Or(cmp.Compare(b.Revision, a.Revision), cmp.Compare(a.Key, b.Key))
 		})

@@ -56,12 +56,12 @@ func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
 
 func (mon *monitor) addFollowing(r *request, c *health.Cluster) {
 	uncopied := mon.gate.Admission.CheckCopied() != nil
-	if mon.options.Follower == nil || !(uncopied || mon.backend.View().Following()) {
+	if mon.options.Follow == nil || !(uncopied || mon.backend.View().Following()) {
 		return
 	}
-	s := mon.options.Follower.Status(r.ctx)
+	s := mon.options.Follow.Status(r.ctx)
 	c.Following = &health.Following{Source: s.Source, Copying: s.Copying, Error: s.Error, LagMS: known(s.Lag), SourceRevision: known(s.SourceRevision)}
-	if standby, ok := mon.options.Follower.(interface{ CheckTrust() error }); ok {
+	if standby, ok := mon.options.Follow.(interface{ CheckTrust() error }); ok {
 		if err := standby.CheckTrust(); err != nil {
 			c.Following.Untrusted = err.Error()
 		}

@@ -58,7 +58,7 @@ func (b browser) document(r *request) (json.RawMessage, error) {
 		return nil, errDocumentTooLarge
 	}
 	// The size says nothing about the cost: aliases and nesting can expand a few hundred bytes to megabytes.
-	if err := r.takeTextTurn(); err != nil {
+	if err := r.takeTextSlot(); err != nil {
 		return nil, err
 	}
 	// The response cannot express that a list replaces its stored elements.

@@ -7,14 +7,14 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
-var staleHeader = coord.Integer(apiclient.StaleHeader, "Seconds since a cut-off member was current.")
+var staleHeader = route.Integer(apiclient.StaleHeader, "Seconds since a cut-off member was current.")
 
 // showsData reports whether checkFreshness applies to a route. Diagnostic routes describe an outage themselves, and
 // public ones must not let anonymous clients cause extra work.
-func (row *route) showsData() bool { return row.OnlyReads() && !row.Diagnostic && !row.public }
+func (row *memberRoute) showsData() bool { return row.OnlyReads() && !row.Diagnostic && !row.public }
 
 // checkFreshness runs before each handler that shows data, which may then read this member's own state. If that state
 // may be behind, it fails a request that needs current data, and marks the response to any other.

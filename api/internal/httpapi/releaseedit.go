@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -177,7 +178,7 @@ func stagesOf(r *request) (stages []release.Stage, tolerance release.Tolerance, 
 	return stages, tolerance, err
 }
 
-func hasStages(r *coord.Request) bool {
+func hasStages(r *route.Request) bool {
 	return r.Params.Has("stages") && r.Params.Get("stages") != release.NoStages
 }
 

@@ -16,28 +16,29 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/state"
 )
 
 // releases serves the releases of folders. It reads and writes them through the caller's store, as the commands do.
 type releases struct {
 	api   *API
-	turns *semaphore.Weighted // limits the requests that hold releases in memory
+	slots *semaphore.Weighted // limits the requests that hold releases in memory
 }
 
-func (a *API) releaseRoutes() []route {
+func (a *API) releaseRoutes() []memberRoute {
 	s := releases{a, semaphore.NewWeighted(2)}
-	folder := coord.Text("prefix", "The folder, which ends with a slash.").Required()
-	needs := func(permission string) func(*coord.Request) []grant.Grant {
-		return func(r *coord.Request) []grant.Grant {
+	folder := route.Text("prefix", "The folder, which ends with a slash.").Required()
+	needs := func(permission string) func(*route.Request) []grant.Grant {
+		return func(r *route.Request) []grant.Grant {
 			prefix := r.Params.Get("prefix")
 			return []grant.Grant{
 				{Permission: permission, Subject: release.Subject(prefix)}, {Permission: permission, Subject: grant.Prefix(prefix)},
 			}
 		}
 	}
-	needsForStages := func(permission string) func(*coord.Request) []grant.Grant {
-		return func(r *coord.Request) []grant.Grant {
+	needsForStages := func(permission string) func(*route.Request) []grant.Grant {
+		return func(r *route.Request) []grant.Grant {
 			all := needs(permission)(r)
 			if hasStages(r) {
 				all = append(all, grant.Grant{Permission: grant.Read, Subject: machines.Subject(r.Params.Get("prefix"))})
@@ -45,36 +46,36 @@ func (a *API) releaseRoutes() []route {
 			return all
 		}
 	}
-	stages := coord.Text("stages",
+	stages := route.Text("stages",
 		"Such as 1:manual,100%, or none. Default: the folder's own. The member runs them after it has responded.")
-	tolerate := coord.Text("tolerate", "How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.")
-	edit := &coord.Body{Type: Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge}
-	return []route{
+	tolerate := route.Text("tolerate", "How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.")
+	edit := &route.Body{Type: Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge}
+	return []memberRoute{
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases",
-				Parameters: []coord.Parameter{coord.Text("prefix", "Only folders that begin with this prefix.")},
+				Parameters: []route.Parameter{route.Text("prefix", "Only folders that begin with this prefix.")},
 			},
 			handler: handle(s.listFolders), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "GET /api/v1/releases/owner", Name: "getReleaseOwner", Summary: "Find the folder whose releases contain a key",
-				Parameters: []coord.Parameter{
-					coord.Text("key", "A key that the caller may write.").Required(),
-					coord.Boolean("machines", "If no machine follows that folder, return one that machines follow, even without releases."),
+				Parameters: []route.Parameter{
+					route.Text("key", "A key that the caller may write.").Required(),
+					route.Boolean("machines", "If no machine follows that folder, return one that machines follow, even without releases."),
 				},
 				Permission: "write KEY",
 			},
 			handler: handle(s.owner), right: anyUser, subject: aboutKey,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change keys with a release",
-				Parameters: []coord.Parameter{
+				Parameters: []route.Parameter{
 					folder, stages, tolerate,
-					coord.Boolean("validate", "Reject a .json, .yaml or .toml value that does not parse."),
-					coord.Integer("repeat", "Ignore the body, and repeat this interrupted release, by default with its stages."),
+					route.Boolean("validate", "Reject a .json, .yaml or .toml value that does not parse."),
+					route.Integer("repeat", "Ignore the body, and repeat this interrupted release, by default with its stages."),
 				},
 				Needs: needsForStages(grant.ReadWrite), Body: edit,
 				Statuses: map[int]string{
@@ -85,52 +86,52 @@ func (a *API) releaseRoutes() []route {
 			handler: withFolder(s, s.edit), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "POST /api/v1/releases/forecast", Name: "forecastRelease", Reads: true,
 				Summary:    "Find the machines of each stage of an edit, or a rollout in which it has failed",
-				Parameters: []coord.Parameter{folder, coord.Text("stages", "As for an edit.")},
-				Needs:      needsForStages(grant.Read), Body: edit, Consistency: coord.Linearizable,
+				Parameters: []route.Parameter{folder, route.Text("stages", "As for an edit.")},
+				Needs:      needsForStages(grant.Read), Body: edit, Consistency: route.Linearizable,
 			},
 			handler: withFolder(s, s.forecast), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "PUT /api/v1/releases/stages", Name: "setFolderStages", Summary: "Set or remove a folder's own stages",
-				Parameters: []coord.Parameter{
-					folder, coord.Text("stages", "Such as 1:manual,100%. The value none removes them.").Required(), tolerate,
+				Parameters: []route.Parameter{
+					folder, route.Text("stages", "Such as 1:manual,100%. The value none removes them.").Required(), tolerate,
 				},
-				Needs: func(r *coord.Request) []grant.Grant {
+				Needs: func(r *route.Request) []grant.Grant {
 					return []grant.Grant{{Permission: grant.ReadWrite, Subject: release.Subject(r.Params.Get("prefix"))}}
 				},
 			},
 			handler: withFolder(s, setStages), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "GET /api/v1/releases", Name: "listReleases", Summary: "List a folder's releases and its running rollout",
-				Parameters: []coord.Parameter{folder}, Needs: needs(grant.Read), Consistency: coord.Linearizable,
+				Parameters: []route.Parameter{folder}, Needs: needs(grant.Read), Consistency: route.Linearizable,
 			},
 			handler: withFolder(s, s.list), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "GET /api/v1/releases/diff", Name: "compareReleases", Summary: "Compare two releases",
-				Parameters: []coord.Parameter{
-					folder, coord.Integer("from", "A release, or 0 for an empty folder. Default: the folder as it is."),
-					coord.Integer("to", "As for from."),
+				Parameters: []route.Parameter{
+					folder, route.Integer("from", "A release, or 0 for an empty folder. Default: the folder as it is."),
+					route.Integer("to", "As for from."),
 				},
 				Needs: needs(grant.Read), Statuses: map[int]string{200: "The differences.", 404: "There is no such release."},
-				Consistency: coord.Linearizable,
+				Consistency: route.Linearizable,
 			},
 			handler: withFolder(s, compareReleases), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "POST /api/v1/releases/rollback", Name: "rollBackRelease", Summary: "Publish an earlier release again",
-				Parameters: []coord.Parameter{
-					folder, coord.Integer("to", "The release to restore. Default: the previous one."),
-					coord.Integer("current", "Proceed only if this is the current release."),
-					coord.Text("message", "The reason."),
+				Parameters: []route.Parameter{
+					folder, route.Integer("to", "The release to restore. Default: the previous one."),
+					route.Integer("current", "Proceed only if this is the current release."),
+					route.Text("message", "The reason."),
 				},
 				Needs:    needs(grant.ReadWrite),
 				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, or the folder has changed."},
@@ -138,19 +139,19 @@ func (a *API) releaseRoutes() []route {
 			handler: withFolder(s, s.rollBack), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "POST /api/v1/releases/abort", Name: "abortRollout", Summary: "Withdraw the candidate of the running rollout",
-				Parameters: []coord.Parameter{folder}, Needs: needs(grant.ReadWrite),
+				Parameters: []route.Parameter{folder}, Needs: needs(grant.ReadWrite),
 				Statuses: map[int]string{200: "The withdrawn release.", 409: "No rollout is running."},
 			},
 			handler: withFolder(s, s.abort), right: anyUser, subject: aboutPrefix,
 		},
 		{
-			Route: coord.Route{
+			Route: route.Route{
 				Pattern: "POST /api/v1/releases/approve", Name: "approveStage", Summary: "Let the running rollout pass its manual stage",
-				Parameters: []coord.Parameter{
-					folder, coord.Integer("release", "Proceed only if this release is being rolled out."),
-					coord.Integer("stage", "Proceed only if the rollout is in this stage."),
+				Parameters: []route.Parameter{
+					folder, route.Integer("release", "Proceed only if this release is being rolled out."),
+					route.Integer("stage", "Proceed only if the rollout is in this stage."),
 				},
 				Needs:    needs(grant.ReadWrite),
 				Statuses: map[int]string{200: "The approved stage.", 409: "No such stage is waiting for approval."},
@@ -163,10 +164,10 @@ func (a *API) releaseRoutes() []route {
 // withFolder returns a handler that passes the folder of a request to serve.
 func withFolder[T any](s releases, serve func(*request, release.Folder) (T, error)) handler {
 	return handle(func(r *request) (none T, err error) {
-		if err := s.turns.Acquire(r.ctx, 1); err != nil {
+		if err := s.slots.Acquire(r.ctx, 1); err != nil {
 			return none, err
 		}
-		defer s.turns.Release(1)
+		defer s.slots.Release(1)
 		store := coord.NewStore(&meteredConn{ClientConnInterface: r.Store.Conn}, grpc.MaxCallRecvMsgSize(sourceBytesMax))
 		return serve(r, release.Folder{Store: store, Prefix: r.Params.Get("prefix"), Timeout: 7 * time.Second})
 	})

@@ -15,24 +15,25 @@ import (
 	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // request is a request that the gate has admitted.
 type request struct {
-	*coord.Request
+	*route.Request
 	ctx  context.Context // has the caller's identity and the request timeout
 	gate *gate.Gate
 
 	textBytes int    // size of the keys and values added to the response so far
-	textDone  func() // releases the turn for a large response; nil: it has none
+	textDone  func() // releases the slot for a large response; nil: it has none
 }
 
 // serve returns the function that passes the requests of a route through the gate.
-func (a *API) serve(row route) func(*coord.Request) (any, error) {
+func (a *API) serve(row memberRoute) func(*route.Request) (any, error) {
 	method := a.calls.Route(gate.Route{
 		Pattern: row.Pattern, Right: row.right.check, Reads: row.OnlyReads(), Diagnostic: row.Diagnostic,
 	})
-	return func(parsed *coord.Request) (any, error) {
+	return func(parsed *route.Request) (any, error) {
 		// A public route treats a wrong password like an invalid token.
 		if err := a.authenticate(parsed, row.Diagnostic); err != nil && !row.public {
 			return nil, err
@@ -70,7 +71,7 @@ func (a *API) serve(row route) func(*coord.Request) (any, error) {
 		if err != nil {
 			return nil, reported
 		}
-		response := coord.ResponseOf(result)
+		response := route.ResponseOf(result)
 		cost.Meter.Send(len(response.Body))
 		return response, nil
 	}
@@ -84,7 +85,7 @@ func (e routeError) Unwrap() error              { return e.rejection }
 func (e routeError) GRPCStatus() *status.Status { return coord.StatusOf(e.rejection) }
 
 // authenticate replaces the credentials in a request's header with the token by which the gate identifies its user.
-func (a *API) authenticate(r *coord.Request, diagnostic bool) error {
+func (a *API) authenticate(r *route.Request, diagnostic bool) error {
 	token, err := r.Identity.Token(r.Context(), func(token string) bool { return a.accepts(r.Request, token, diagnostic) })
 	if err == nil {
 		r.Request = withToken(r.Request, token)
@@ -111,22 +112,22 @@ func withToken(r *http.Request, token string) *http.Request {
 	return r
 }
 
-// largeText is the size of values from which a response waits for its turn: as JSON it takes several
+// largeText is the size of values from which a response waits for a slot: as JSON it takes several
 // times the memory.
 const largeText = 1 << 20
 
 // startText adds to the size of the response. No large read may be in progress, because one may wait
-// for the same turn.
+// for the same slot.
 func (r *request) startText(bytes int) error {
 	r.textBytes += bytes
 	if r.textBytes <= largeText {
 		return nil
 	}
-	return r.takeTextTurn()
+	return r.takeTextSlot()
 }
 
-// takeTextTurn waits for the turn for large responses, which the request then holds until its response is encoded.
-func (r *request) takeTextTurn() (err error) {
+// takeTextSlot waits for the slot for large responses, which the request then holds until its response is encoded.
+func (r *request) takeTextSlot() (err error) {
 	if r.textDone == nil {
 		r.textDone, err = r.gate.Reads.StartText(r.ctx, true)
 	}

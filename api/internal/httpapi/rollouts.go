@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -28,14 +29,14 @@ const (
 // rollouts runs the publishers of staged releases, which outlast their requests. Each calls the store with the
 // credentials of its request, so it has the permissions and quotas of that user, as kvorum apply would.
 type rollouts struct {
-	slots  *coord.WaitKind
+	slots  *route.WaitKind
 	starts chan func(context.Context)
 
 	running atomic.Int32
 }
 
 func newRollouts() *rollouts {
-	host := coord.Host{Waits: &coord.Waits{Reserve: rolloutsReserved, Little: rolloutsPerUser}}
+	host := route.Host{Waits: &route.Waits{Reserve: rolloutsReserved, Little: rolloutsPerUser}}
 	full := coord.Errorf(http.StatusTooManyRequests,
 		"this member already runs %d rollouts: wait for one to end, or use another member or kvorum apply", rolloutsMax)
 	return &rollouts{slots: host.WaitKind(rolloutsMax, full), starts: make(chan func(context.Context))}

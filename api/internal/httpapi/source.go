@@ -38,13 +38,13 @@ type source struct {
 	loaded int // bytes loaded so far; see sourceBytesMax
 }
 
-// readSource calls f with a source at a revision; 0 is the newest. The read is linearizable. It holds the turn for
+// readSource calls f with a source at a revision; 0 is the newest. The read is linearizable. It holds the slot for
 // large responses, which bounds the memory of concurrent requests.
 func readSource[T any](m *member, r *request, revision int64, f func(*source) (*T, error)) (*T, error) {
 	if _, err := m.gate.Reads.View(r.ctx, true); err != nil {
 		return nil, err
 	}
-	if err := r.takeTextTurn(); err != nil {
+	if err := r.takeTextSlot(); err != nil {
 		return nil, err
 	}
 	return read(m, r, func(r *reader) (_ *T, err error) {

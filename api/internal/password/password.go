@@ -176,16 +176,16 @@ func (p *Passwords) admit(key attemptKey, from source, hash, password string) (*
 	return a, nil
 }
 
-// add counts an attempt whose turn is at the given time.
-func (f failures) add(turn time.Time) failures {
-	if turn.Sub(f.last) > forgetAfter {
+// add counts an attempt that is verified at the given time.
+func (f failures) add(at time.Time) failures {
+	if at.Sub(f.last) > forgetAfter {
 		f.count = 0
 	}
 	if f.count >= freeFailures {
-		f.next = turn.Add(min(firstInterval<<min(f.count-freeFailures, 10), lastInterval))
+		f.next = at.Add(min(firstInterval<<min(f.count-freeFailures, 10), lastInterval))
 	}
 	f.count++
-	f.last = turn
+	f.last = at
 	return f
 }
 

@@ -95,7 +95,7 @@ type Account struct {
 	}
 }
 
-// Wait counts the time that a request has waited for its turn since began.
+// Wait counts the time that a request has waited for its client's window since began.
 func (a *Account) Wait(began time.Time) { a.waited.Add(int64(time.Since(began))) }
 
 // Idle reports whether the account has no recent traffic and no leases. Only then may its client be forgotten.

@@ -15,7 +15,7 @@ const (
 	Sent
 	Written
 	Active // seconds that calls were in progress
-	Waited // the part of Active in which they waited for their turn; only for clients
+	Waited // the part of Active in which they waited for their window; only for clients
 
 	Watchers
 	Leases

@@ -180,7 +180,7 @@ func (s lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest
 	return resp, nil
 }
 
-// startList waits for the turn and the memory of a request that lists n leases or keys.
+// startList waits for the window and the memory of a request that lists n leases or keys.
 func (s lease) startList(ctx context.Context, view *state.View, request any, n int) (done func(), err error) {
 	end, err := s.gate.Reads.StartRead(ctx, n > state.LargeKeys)
 	if err != nil {

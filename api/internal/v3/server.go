@@ -124,7 +124,7 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 	lockpb.RegisterLockServer(w, lock{server: s})
 	electionpb.RegisterElectionServer(w, election{server: s})
 	heartbeatpb.RegisterHeartbeatsServer(w, heartbeats{server: s})
-	heartbeatpb.RegisterTurnsServer(w, turns{server: s})
+	heartbeatpb.RegisterTurnsServer(w, slots{server: s})
 	grpc_health_v1.RegisterHealthServer(w, health{backend: b, fleet: s.fleet, handBack: s.gate.HandBack, admission: s.gate.Admission})
 	queuepb.RegisterQueuesServer(w, o.Queues)
 	if o.Follower != nil {

@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/kvorum/kvorum/internal/cli/equalsettings"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
-	"github.com/kvorum/kvorum/internal/format/equalsettings"
 )
 
 // endpointHealth, endpointStatus and endpointHash are the results of one

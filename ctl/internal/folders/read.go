@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/connect/pages"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/expiring"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
@@ -55,13 +56,13 @@ func readNamed(a *cli.App, cmd *cobra.Command, c *clientv3.Client, name string) 
 	return r
 }
 
-func (r *reader) get(ctx context.Context, from string, options ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+func (r *reader) get(ctx context.Context, from string, revision int64, options ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, expiring.Header, "1"), r.a.CommandTimeout)
 	defer cancel()
 	if r.keysOnly {
 		options = append(options, clientv3.WithKeysOnly())
 	}
-	page, err := r.c.Get(ctx, from, append(options, clientv3.WithRange(r.end), clientv3.WithRev(r.revision))...)
+	page, err := r.c.Get(ctx, from, append(options, clientv3.WithRange(r.end), clientv3.WithRev(revision))...)
 	if err == nil && r.revision == 0 {
 		r.revision = page.Header.Revision
 	}
@@ -70,7 +71,7 @@ func (r *reader) get(ctx context.Context, from string, options ...clientv3.OpOpt
 
 // pin fixes the revision before any key is read.
 func (r *reader) pin(ctx context.Context) error {
-	page, err := r.get(ctx, r.from, clientv3.WithCountOnly())
+	page, err := r.get(ctx, r.from, r.revision, clientv3.WithCountOnly())
 	if err == nil {
 		r.count = page.Count
 	}
@@ -82,8 +83,12 @@ func (r *reader) folder(ctx context.Context) plan.Folder {
 	return plan.Folder{Prefix: r.prefix, Keys: func(yield func(plan.Key, error) bool) {
 		var progress tty.Bar
 		defer func() { progress.Finish() }()
-		for from, limit, done := r.from, int64(1000), int64(0); ; {
-			page, err := r.get(ctx, from, clientv3.WithLimit(knob.Apply(knob.FolderPage, limit)))
+		read := func(q *pb.RangeRequest) (*pb.RangeResponse, error) {
+			page, err := r.get(ctx, string(q.Key), q.Revision, clientv3.WithLimit(knob.Apply(knob.FolderPage, q.Limit)))
+			return (*pb.RangeResponse)(page), err
+		}
+		request, done := &pb.RangeRequest{Key: []byte(r.from), Limit: 1000, Revision: r.revision}, int64(0)
+		for page, err := range pages.Pinned(request, read) {
 			if err != nil {
 				yield(plan.Key{}, err)
 				return
@@ -91,7 +96,7 @@ func (r *reader) folder(ctx context.Context) plan.Folder {
 			if done == 0 && page.Count > 10_000 && !r.silent {
 				progress = tty.NewBar(r.cmd, "Reading", page.Count, "keys")
 			}
-			size, expires := 1, expiring.Of((*pb.RangeResponse)(page))
+			size, expires := 1, expiring.Of(page)
 			for i, kv := range page.Kvs {
 				size += len(kv.Key) + len(kv.Value)
 				k := plan.Key{Name: string(kv.Key), Value: kv.Value, Revision: kv.ModRevision, Lease: kv.Lease}
@@ -105,8 +110,7 @@ func (r *reader) folder(ctx context.Context) plan.Folder {
 			knob.FolderPage.Reach()
 			done += int64(len(page.Kvs))
 			progress.Set(done)
-			from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
-			limit = min(max(int64(len(page.Kvs))*pageBytes/int64(size), 1), 10_000)
+			request.Limit = min(max(int64(len(page.Kvs))*pageBytes/int64(size), 1), 10_000)
 		}
 	}}
 }

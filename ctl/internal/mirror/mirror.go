@@ -25,6 +25,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/outage"
+	"github.com/kvorum/kvorum/internal/connect/pages"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -228,9 +229,12 @@ func (m *mirror) checkCluster(source uint64) error {
 // those that the source no longer has.
 func (m *mirror) copyKeys(ctx context.Context, replaced bool) (revision int64, err error) {
 	ops, gone := transaction{mirror: m}, maps.Clone(m.known)
-	for begin, end := view.Prefix(m.prefix); ; {
-		page, err := m.from.Get(ctx, begin,
-			clientv3.WithRange(end), clientv3.WithLimit(int64(m.opsMax)), clientv3.WithRev(revision))
+	begin, end := view.Prefix(m.prefix)
+	read := func(r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		page, err := m.from.Get(ctx, string(r.Key), clientv3.WithRange(end), clientv3.WithLimit(int64(m.opsMax)), clientv3.WithRev(r.Revision))
+		return (*pb.RangeResponse)(page), err
+	}
+	for page, err := range pages.Pinned(&pb.RangeRequest{Key: []byte(begin)}, read) {
 		if err != nil {
 			return 0, err
 		}
@@ -255,10 +259,6 @@ func (m *mirror) copyKeys(ctx context.Context, replaced bool) (revision int64, e
 		if err := ops.commit(ctx); err != nil {
 			return 0, err
 		}
-		if !page.More {
-			break
-		}
-		begin = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
 	}
 	for key := range gone {
 		if err := ops.add(ctx, &mvccpb.Event{Type: mvccpb.DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key)}}); err != nil {

@@ -85,7 +85,7 @@ func TestSync_KeepsALostReleaseWithoutReports(t *testing.T) {
 				sy := &syncer{cmd: &cobra.Command{}}
 				sy.cmd.SetErr(io.Discard)
 				must(s.t, sy.configure([]string{s.Prefix, dir}))
-				return func(ctx context.Context) { _ = sy.follower.Run(ctx, s.Store, s.Timeout) }
+				return func(ctx context.Context) { _ = sy.subscriber.Run(ctx, s.Store, s.Timeout) }
 			}
 			withSite(t, agent, func(t *testing.T, s *site) {
 				want := func(value string) {

@@ -33,11 +33,11 @@ type logFunc = func(format string, args ...any)
 // A syncer runs the jobs of one sync command, one at a time.
 type syncer struct {
 	options
-	cmd       *cobra.Command
-	jobs      []*job
-	follower  release.Follower // it has a target for each job
-	vault     folder.Vault
-	resources map[string]string // with --confd: the files from which the jobs were made
+	cmd        *cobra.Command
+	jobs       []*job
+	subscriber release.Subscriber // it has a target for each job
+	vault      folder.Vault
+	resources  map[string]string // with --confd: the files from which the jobs were made
 
 	session  *cli.Session
 	services *templateServices
@@ -52,10 +52,10 @@ type syncer struct {
 
 func (s *syncer) logf(format string, args ...any) { cli.Logf(s.cmd, format, args...) }
 
-// prepare creates the follower of the jobs.
+// prepare creates the subscriber of the jobs.
 func (s *syncer) prepare() (err error) {
 	s.reportProblems, s.vault = map[string]string{}, s.newVault()
-	s.follower = release.Follower{
+	s.subscriber = release.Subscriber{
 		Machine: s.machine, Tags: s.tags, IgnoresReleases: !s.report, Once: s.once,
 		Settle: s.settle, Gather: gatherTime, AlwaysSettle: s.alwaysSettle,
 		Failed: s.failed, Recovered: s.recovered, Reported: s.logReport,
@@ -76,9 +76,9 @@ func (s *syncer) prepare() (err error) {
 			}
 		}
 		s.addRollouts(t, j)
-		s.follower.Targets = append(s.follower.Targets, t)
+		s.subscriber.Targets = append(s.subscriber.Targets, t)
 	}
-	return s.follower.Prepare()
+	return s.subscriber.Prepare()
 }
 
 // follow updates the files, and again after each change.
@@ -87,7 +87,7 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 	for _, j := range s.jobs {
 		followed = append(followed, j.prefixes...)
 	}
-	s.session, s.follower.MayRead = session, session.MayRead(followed...)
+	s.session, s.subscriber.MayRead = session, session.MayRead(followed...)
 	s.shell = &shell{output: s.cmd.ErrOrStderr(), logf: s.logf, timeout: s.timeout, capture: s.report}
 	defer s.shell.close()
 	var wg sync.WaitGroup
@@ -104,12 +104,12 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 		changed: func() {
 			for i, j := range s.jobs {
 				if j.usesServices.Load() {
-					s.follower.Touch(s.follower.Targets[i], serviceDelay)
+					s.subscriber.Touch(s.subscriber.Targets[i], serviceDelay)
 				}
 			}
 		},
 	}
-	if err := s.follower.Run(ctx, session.Store, session.Timeout); err != nil {
+	if err := s.subscriber.Run(ctx, session.Store, session.Timeout); err != nil {
 		return err
 	}
 	return s.result()

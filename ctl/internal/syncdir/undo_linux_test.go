@@ -54,7 +54,7 @@ func (h *host) agent(template string) func(context.Context) {
 		}
 		return nil
 	}
-	return func(ctx context.Context) { _ = sy.follower.Run(sh.WithRunner(ctx, reload), h.Store, h.Timeout) }
+	return func(ctx context.Context) { _ = sy.subscriber.Run(sh.WithRunner(ctx, reload), h.Store, h.Timeout) }
 }
 
 func (h *host) walk(visit func(name string, info fs.FileInfo)) {
@@ -319,7 +319,7 @@ func TestSync_RestoresOnlyACandidateThatWasNotPromoted(t *testing.T) {
 			must(t, sy.configure([]string{s.Prefix, dir}))
 			sy.vault.Dirs = []string{disk + "/state"}
 			check := func(context.Context, string) error { return verdict }
-			return func(ctx context.Context) { _ = sy.follower.Run(sh.WithRunner(ctx, check), s.Store, s.Timeout) }
+			return func(ctx context.Context) { _ = sy.subscriber.Run(sh.WithRunner(ctx, check), s.Store, s.Timeout) }
 		}
 		withSite(t, agent, func(t *testing.T, s *site) {
 			end, during := s.rollOut("new", 5*time.Second), t.TempDir()

@@ -26,8 +26,8 @@ func newLimit(name string) *Limit {
 
 // The limits of members.
 var (
-	PacedClients = newLimit("paced-clients") // from which the interval of heartbeats is at its maximum; also at a proxy
-	TurnSeats    = newLimit("turn-seats")    // beyond it, background work waits for its turn
+	PacedClients   = newLimit("paced-clients")   // from which the interval of heartbeats is at its maximum; also at a proxy
+	AdmissionSlots = newLimit("admission-slots") // beyond it, background work waits for a slot
 
 	WatchQueue    = newLimit("watch-queue-events")   // beyond it, a stream drops events and reads history
 	WatchRecent   = newLimit("watch-recent-bytes")   // older history is read from the table
@@ -48,7 +48,7 @@ var (
 	ReleaseStep   = newLimit("release-step-keys")     // that a release writes in one transaction
 	ReleasePage   = newLimit("release-page-bytes")    // of a page of a manifest
 	StageList     = newLimit("stage-list-names")      // a stage with that many stores them in lists
-	StageCanaries = newLimit("stage-canary-machines") // those of a larger stage take turns
+	StageCanaries = newLimit("stage-canary-machines") // those of a larger stage wait for admission slots
 	SettleChange  = newLimit("settle-change-keys")    // after a transaction this large, a follower waits for the keys to settle
 )
 

@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// Position is the last log entry that a snapshot contains.
-type Position struct{ Index, Term uint64 }
+// An EntryID identifies the last log entry that a snapshot contains.
+type EntryID struct{ Index, Term uint64 }
 
 // A Writer receives the bytes of one snapshot, in order. Its methods may wait for the disk, and must not be called
 // concurrently. The last call must be either Finish or Discard.
@@ -17,7 +17,7 @@ type Writer interface {
 
 	// Finish makes the snapshot durable, provided that it is complete and of this position. After an error, the snapshot
 	// is discarded.
-	Finish(Position) error
+	Finish(EntryID) error
 
 	// Discard removes what was written.
 	Discard() error
@@ -43,13 +43,13 @@ type Area interface {
 	Begin() (Writer, error)
 
 	// Staged returns the positions of the finished snapshots, in ascending order.
-	Staged() []Position
+	Staged() []EntryID
 
 	// Receiving reports whether a Writer is open.
 	Receiving() bool
 
 	// Install replaces the state by a finished snapshot. Like Restore, it must not run concurrently with Apply.
-	Install(Position) error
+	Install(EntryID) error
 
 	// Drop removes the finished snapshots up to an index.
 	Drop(upTo uint64) error

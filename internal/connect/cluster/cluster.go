@@ -98,7 +98,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c.pool.Attach(c.ActiveConnection())
 	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
 	c.Store.Holdings, c.Store.Budget = new(heartbeat.Holdings), c.pool.Budget()
-	c.Store.Turns = &turns{client: heartbeatpb.NewTurnsClient(c.Store.Conn)}
+	c.Store.Slots = &slots{client: heartbeatpb.NewTurnsClient(c.Store.Conn)}
 	c.Lease = leases{c.Lease}
 	c.Store.TxnLeases = new(txnlease.Support)
 	c.Watcher = newWatcher(c)

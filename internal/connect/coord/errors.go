@@ -22,7 +22,7 @@ type Error struct {
 	Message  string
 	Field    string // the parameter that is not valid, if any
 	Exceeded string // the name of the limit that is reached, if any
-	Details  any    // a struct with further fields for the body, or nil; see Route.Details
+	Details  any    // a struct with further fields for the body, or nil; see route.Route.Details
 }
 
 // ErrorBody is the body of every response with an error.

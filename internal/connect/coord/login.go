@@ -18,13 +18,13 @@ type Login struct {
 	user, password string
 	token          atomic.Pointer[string] // nil until the next login; "" while authentication is disabled
 
-	turn    chan struct{} // capacity 1: held during a login, so that concurrent requests share it
-	backoff loginBackoff  // protected by turn
+	lock    chan struct{} // capacity 1: held during a login, so that concurrent requests share it
+	backoff loginBackoff  // protected by lock
 }
 
 // NewLogin returns a Login without a token.
 func NewLogin(user, password string) *Login {
-	return &Login{user: user, password: password, turn: make(chan struct{}, 1)}
+	return &Login{user: user, password: password, lock: make(chan struct{}, 1)}
 }
 
 // Token returns the current token. If there is none, it obtains one from authenticate.
@@ -35,8 +35,8 @@ func (l *Login) Token(
 		return *token, nil
 	}
 	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
+	case l.lock <- struct{}{}:
+		defer func() { <-l.lock }()
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}

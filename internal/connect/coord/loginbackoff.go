@@ -17,7 +17,7 @@ const (
 // loginBackoff spaces out the logins of a program whose password was rejected.
 //
 // After repeated failures, a member verifies only one password of a user from one address every five seconds. A program
-// that logged in for each of its calls would take all these turns, and lock out clients with the correct password.
+// that logged in for each of its calls would use up all these verifications, and lock out clients with the correct password.
 type loginBackoff struct {
 	rejection error // nil unless the password was rejected since the last successful login
 	intervals pause.Backoff
@@ -32,7 +32,7 @@ func (b *loginBackoff) admit(now time.Time) error {
 	if now.Before(b.next) {
 		return b.rejection
 	}
-	// The attempt counts whatever its result is, because one that times out has also taken a turn.
+	// The attempt counts whatever its result is, because one that times out has also used a verification.
 	b.next = now.Add(b.intervals.Next())
 	return nil
 }

@@ -173,15 +173,15 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 		c.recorded = false
 		return b.anyLocked()
 	}
-	turn := &p.mu.turn
+	from := &p.mu.next
 	if leader := p.leaderForLocked(c); leader >= 0 {
-		turn = &leader // the other calls keep their rotation
+		from = &leader // the other calls keep their rotation
 	}
-	i := p.chooseLocked(c, *turn, ready)
+	i := p.chooseLocked(c, *from, ready)
 	if i < 0 {
 		return nil, ErrUnavailable
 	}
-	*turn = i + 1
+	*from = i + 1
 	return use(c.endpoint)
 }
 

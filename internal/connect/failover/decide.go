@@ -32,7 +32,7 @@ type facts struct {
 	repeatable bool // executing the request twice does no harm
 	recorded   bool // the request has an ID, and its endpoint honors that
 	hasNext    bool // another endpoint is worth an attempt
-	insists    bool // the error is Unavailable, the caller may not retry, and the call has not taken long
+	insists    bool // the error is Unavailable, the caller might not retry, and the call has not taken long
 	canceled   bool // the caller no longer waits
 }
 
@@ -72,8 +72,8 @@ func decide(f facts) action {
 	return report
 }
 
-// A pool repeats a read that fails quickly, as when the leader changes, if its caller may not. That holds for all reads of a
-// proxy, and elsewhere for those in leftToPool.
+// A read may fail quickly with the code Unavailable, as when the leader changes. Usually etcd's client library repeats it. The pool
+// does so itself, within these limits, where it cannot rely on that: for all reads of a proxy, and elsewhere for those in leftToPool.
 const (
 	retriesMax   = 3
 	retryTimeout = 2 * time.Second

@@ -96,9 +96,9 @@ func (p *Pool) invoke(
 	case takesID:
 		err = p.OutlastCutover(ctx, func() error { return p.write(ctx, r) })
 	case repeats:
-		_, _, err = p.deliver(ctx, plan{request: r, awaits: aRead})
+		_, _, err = p.deliver(ctx, attemptSpec{request: r, awaits: aRead})
 	case claims:
-		_, _, err = p.deliver(ctx, plan{request: r, awaits: anEvent})
+		_, _, err = p.deliver(ctx, attemptSpec{request: r, awaits: anEvent})
 	case commits:
 		err = p.OutlastCutover(ctx, func() error { return p.executeOnce(ctx, r) })
 	default:
@@ -125,12 +125,12 @@ func (p *Pool) invoke(
 
 // executeOnce sends a call that moves only if a member has rejected it.
 func (p *Pool) executeOnce(ctx context.Context, r *request) error {
-	_, _, err := p.deliver(ctx, plan{request: r, awaits: aCommit, unconfirmed: p.unconfirmed(ctx, 0)})
+	_, _, err := p.deliver(ctx, attemptSpec{request: r, awaits: aCommit, unconfirmed: p.unconfirmed(ctx, 0)})
 	return err
 }
 
 // deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
-func (p *Pool) deliver(ctx context.Context, next plan) (*call, action, error) {
+func (p *Pool) deliver(ctx context.Context, next attemptSpec) (*call, action, error) {
 	next.conn = next.request.conn
 	series := newSeries(next.request.method)
 	for attempts := 0; ; attempts++ {

@@ -53,8 +53,8 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 	for moves := 0; ; moves++ {
 		all := len(p.Endpoints())
 		hasNext := len(tried)+1 < all
-		c := p.newCall(ctx, plan{tried: tried, unconfirmed: avoid}, safety == Always && moves < max(all, movesMin))
-		c.resent = moves
+		c := p.newCall(ctx, attemptSpec{tried: tried, unconfirmed: avoid}, safety == Always && moves < max(all, movesMin))
+		c.hedged = moves
 		e := p.chooseForHTTP(c)
 		if e == nil {
 			p.finish(c, err)

@@ -25,8 +25,8 @@ type knownLeader struct {
 
 type leaderKey struct{}
 
-// PreferLeader returns a context whose calls go to the leader if it is known and as healthy as the other endpoints. Writes that can
-// be repeated do that anyway; this is for other calls that lead to a write, such as taking a job. It only saves messages between
+// PreferLeader returns a context whose calls go to the leader if it is known and as healthy as the other endpoints. Writes with a
+// request ID do that anyway; this is for other calls that lead to a write, such as taking a job. It only saves messages between
 // members (see leaderForLocked): every member can serve these calls.
 func PreferLeader(ctx context.Context) context.Context {
 	return context.WithValue(ctx, leaderKey{}, true)
@@ -49,7 +49,9 @@ func (p *Pool) observeRole(e *Endpoint, trailer metadata.MD) {
 // raises the rate of puts by about a third.
 func (p *Pool) leaderForLocked(c *call) int {
 	switch {
-	case c.lineageID == 0 && c.ctx.Value(leaderKey{}) == nil: // a read, or a write that only a follower can carry through an election
+	case c.lineageID == 0 && c.ctx.Value(leaderKey{}) == nil:
+		// A read, or a write without an ID. The pool could not repeat that write if the leader failed, whereas a follower survives
+		// the election.
 		return -1
 	case c.background, p.options.Proxy: // these come from many clients, whose load the members must share
 		return -1

@@ -10,6 +10,13 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
+// A failed probe does not show that another endpoint would be better: the cluster may be electing a leader, or be overloaded, or the
+// client itself may have been paused. So the monitor of an endpoint moves its calls only after three steps (examine): the endpoint fails
+// a probe, another endpoint passes one, and the first endpoint fails again. If no other endpoint passes, the calls stay, and the monitor
+// tries a new connection to the same address (spare.go).
+//
+// An endpoint has at most one monitor (Endpoint.monitored). It starts with the first pending call, and ends when there is none (F3).
+
 // headStart is how much longer than a working endpoint a suspected one may take, beside the round trips.
 const headStart = 20 * time.Millisecond
 

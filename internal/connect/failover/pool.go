@@ -41,7 +41,7 @@ type Pool struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	budget  heartbeat.Budget
-	copies  chan struct{} // has an element for each pending copy of a unary call
+	hedges  chan struct{} // has an element for each pending hedge of a unary call
 
 	superseded atomic.Pointer[time.Time] // the first rejection by a superseded source since a write has succeeded; may be nil
 
@@ -59,12 +59,12 @@ type Pool struct {
 		outage    time.Time     // when a monitor last found no endpoint that works
 		spared    time.Time     // when considerSpare last opened a connection
 		ttl       time.Duration // see situation
-		turn      int           // index at which the endpoint search for a gRPC call begins
+		next      int           // index at which the endpoint search for a gRPC call begins
 		current   int           // index at which the endpoint search for an HTTP request begins
 
-		// The caller of a renewal opens its copy, so the pool counts those since the last response. Otherwise a renewal that is
+		// The caller of a renewal opens its hedge, so the pool counts those since the last response. Otherwise a renewal that is
 		// only slow would never get more time.
-		renewalsResent int
+		renewalsHedged int
 	}
 }
 
@@ -72,9 +72,9 @@ type Pool struct {
 func NewPool(o Options, addresses ...string) *Pool {
 	o.Dialer = cmp.Or(o.Dialer, new(resolve.Dialer))
 	o.LearnerWait = cmp.Or(o.LearnerWait, 5*time.Second)
-	p := &Pool{options: o, created: time.Now(), copies: make(chan struct{}, copiesMax)}
+	p := &Pool{options: o, created: time.Now(), hedges: make(chan struct{}, hedgesMax)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.mu.turn = rand.IntN(math.MaxInt16) // so that clients start with different members
+	p.mu.next = rand.IntN(math.MaxInt16) // so that clients start with different members
 	for _, address := range addresses {
 		p.mu.endpoints = append(p.mu.endpoints, newEndpoint(address))
 	}
@@ -106,8 +106,8 @@ func (p *Pool) Endpoints() []*Endpoint {
 	return p.mu.endpoints
 }
 
-// A plan describes the next attempt of a request.
-type plan struct {
+// An attemptSpec describes the next attempt of a request.
+type attemptSpec struct {
 	conn        grpc.ClientConnInterface // nil for HTTP
 	request     *request                 // nil unless it is a unary gRPC call
 	awaits      expectation
@@ -122,13 +122,13 @@ type plan struct {
 // call is one attempt of a request.
 type call struct {
 	// Immutable.
-	plan
+	attemptSpec
 	pool       *Pool
 	ctx        context.Context         // ends with Pool.finish if abandon is set
 	abandon    context.CancelCauseFunc // nil if it must not be abandoned
 	pin        pin
 	background bool // see Background
-	queues     bool // it waits for a turn
+	queues     bool // it waits for an admission slot
 	renews     bool // it renews leases
 
 	// Protected by Pool.mu.
@@ -139,16 +139,16 @@ type call struct {
 	waiting       time.Time  // since when it expects a response; zero for a stream that has received one since its last request
 	needsNoLeader bool       // see restartsList
 	recorded      bool       // the endpoint honors the ID of the call
-	resent        int        // how often the request has had a copy; see resend.go
+	hedged        int        // how often the request has been hedged; see hedge.go
 
-	copies resending
+	hedges hedging
 }
 
 type callKey struct{}
 
 // newCall begins an attempt. The caller must pass it to finish.
-func (p *Pool) newCall(ctx context.Context, next plan, mayAbandon bool) *call {
-	c := &call{plan: next, pool: p, background: isBackground(ctx)}
+func (p *Pool) newCall(ctx context.Context, next attemptSpec, mayAbandon bool) *call {
+	c := &call{attemptSpec: next, pool: p, background: isBackground(ctx)}
 	c.pin, _ = ctx.Value(pinKey{}).(pin)
 	if mayAbandon {
 		ctx, c.abandon = context.WithCancelCause(ctx)
@@ -172,7 +172,7 @@ func (c *call) acceptsLocked(e *Endpoint, s state) bool {
 
 // rank orders the endpoints for an attempt by their states. Among those that can serve, the ones that the request has a reason
 // of its own to avoid come last.
-func (a *plan) rank(e *Endpoint, s state) int {
+func (a *attemptSpec) rank(e *Endpoint, s state) int {
 	const step = int(excluded)
 	switch {
 	case s >= unhealthy:
@@ -236,7 +236,7 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 		return nil
 	}
 	delete(e.pending, c)
-	p.scheduleCopyLocked(c) // stops the timer
+	p.scheduleHedgeLocked(c) // stops the timer
 	if err == nil {
 		e.heard = time.Now()
 		if c.background { // a member that serves these calls must not get a probe for each
@@ -254,7 +254,7 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 const movesMin = 6
 
 // prospects reports whether a gRPC call may move after this attempt, and whether another endpoint is worth an attempt.
-func (p *Pool) prospects(ctx context.Context, a *plan) (mayMove, hasNext bool) {
+func (p *Pool) prospects(ctx context.Context, a *attemptSpec) (mayMove, hasNext bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	candidates := 0

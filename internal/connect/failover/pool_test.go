@@ -116,18 +116,18 @@ type cluster struct {
 	pool    *Pool
 	members []*member
 
-	turns, dials atomic.Int64
-	retired      atomic.Int64 // the number of first members that a balancer no longer uses
-	shuffled     atomic.Bool  // a balancer has other clients too, so its choices look random
+	choices, dials atomic.Int64
+	retired        atomic.Int64 // the number of first members that a balancer no longer uses
+	shuffled       atomic.Bool  // a balancer has other clients too, so its choices look random
 }
 
 func (c *cluster) nextMember() int {
-	turn := int(c.turns.Add(1) - 1)
+	choice := int(c.choices.Add(1) - 1)
 	if c.shuffled.Load() {
-		return rand.New(rand.NewPCG(uint64(turn), 0)).IntN(len(c.members))
+		return rand.New(rand.NewPCG(uint64(choice), 0)).IntN(len(c.members))
 	}
 	first := int(c.retired.Load())
-	return first + turn%(len(c.members)-first)
+	return first + choice%(len(c.members)-first)
 }
 
 // simulate runs a test with a simulated clock. Its first call goes to the first member.
@@ -167,7 +167,7 @@ func simulateRoute(t *testing.T, size int, front front, test func(*testing.T, *c
 			cfg.Endpoints = addresses[:1]
 		}
 		c.pool = NewPool(Options{}, cfg.Endpoints...)
-		c.pool.mu.turn = 0
+		c.pool.mu.next = 0
 		defer c.pool.Close()
 		dial := func(_ context.Context, address string) (net.Conn, error) {
 			c.dials.Add(1)

@@ -8,6 +8,13 @@ import (
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
+// A cluster remembers request IDs only for a while. A member that finds no record of an ID must know whether the write is new, or
+// whether its record has been dropped. So each write carries a position that the cluster had reached before the first attempt, and the
+// member rejects the write if it has dropped records after that position (docs/decisions/0030-request-ids.md).
+//
+// Asking for a position before each write would double its latency. Instead, the responses to probes and heartbeats report one, and the
+// pool keeps the newest. An older position is always safe: at worst the first attempt is rejected, and Pool.write starts over.
+
 const (
 	positionInterval = time.Second // age from which a position is renewed in the background
 

@@ -158,7 +158,7 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 		e.overtaken = now
 	}
 	for c := range e.pending {
-		p.scheduleCopyLocked(c)
+		p.scheduleHedgeLocked(c)
 	}
 }
 

@@ -52,7 +52,7 @@ func TestOneEndpoint_FindsAMemberSoonAfterALongSilence(t *testing.T) {
 			time.Sleep(outage)
 			c.members[1].frozen.Store(false)
 			c.members[2].frozen.Store(false)
-			c.turns.Store(1)
+			c.choices.Store(1)
 			began := time.Now()
 			if err := <-ended; err != ErrAbandoned || time.Since(began) > 3*time.Second {
 				t.Errorf("after an outage of %v and another %v: %v", outage, time.Since(began), err)

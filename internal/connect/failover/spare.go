@@ -6,6 +6,11 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
+// One address may lead to several members, through a balancer or a name with several addresses. If the connection to it ends at a
+// frozen member, gRPC sees no error and keeps that connection. Closing it after each failed probe would not do either: during an
+// election all probes fail, and all clients would lose their streams and reconnect. So the pool opens a second connection, the spare,
+// beside the first. It moves the calls only if the spare passes a probe and the first connection then still fails one (F2).
+
 // A failed endpoint gets its first spare connection after spareDelay, which outlasts most elections. The pause doubles
 // after each one that fails, so that clients do not flood a cluster without a quorum with handshakes.
 const (
@@ -49,7 +54,8 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	}
 	s.trying, p.mu.spared = true, time.Now()
 	rest := s.pauses.Next()
-	delayMax := 8 * (rest - sparePauseMin) // the first one is not delayed, since a lease may depend on it
+	// The budget may delay a spare connection by up to delayMax. The first is not delayed, since a lease may depend on it.
+	delayMax := 8 * (rest - sparePauseMin)
 	if failed.isRunning() && rest < sparePauseMax {
 		delayMax = 0 // nor are the next three at a silent endpoint, since a balancer may choose the frozen member again
 	}

@@ -118,11 +118,11 @@ const (
 //
 // A read may be long, and a watch may be silent, so their duration alone means nothing. They have a limit only while the
 // endpoint passes some health checks and not others, since it may treat calls alike. A write has one at any member, because it
-// can also be lost between two members. A proxy sends those copies itself. Copies from its client would only do harm: if the proxy
-// finally rejected a write that it has held, as in a cutover, the client could not tell whether a copy was executed.
+// can also be lost between two members. A proxy sends those hedges itself. Hedges from its client would only do harm: if the proxy
+// finally rejected a write that it has held, as in a cutover, the client could not tell whether a hedge was executed.
 func (e *evidence) callLimit(awaits expectation, t timing, now time.Time) (_ time.Duration, exists bool) {
 	loses := now.Sub(e.overtaken) < lossMemory
-	holds := now.Sub(e.recovered) < lossMemory && t.copiesAfterRefusal // a member without a leader holds calls
+	holds := now.Sub(e.recovered) < lossMemory && t.hedgesAfterRefusal // a member without a leader holds calls
 	limit := promptBase + roundTrips*e.roundTrip
 	switch {
 	case awaits == anEvent:

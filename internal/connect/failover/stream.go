@@ -38,7 +38,7 @@ func (p *Pool) newStream(
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
 	}
-	first := plan{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil}
+	first := attemptSpec{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil}
 	if s.rule == renews || s.rule == restartsList {
 		first.awaits = aRead
 	}
@@ -67,7 +67,7 @@ func (s *stream) resumes() bool  { return s.rule == resumes || s.rule == renews 
 func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restartsList }
 
 // begin opens the stream. If that fails, one that can restart follows the same rules as after an error of its member.
-func (s *stream) begin(next plan) error {
+func (s *stream) begin(next attemptSpec) error {
 	for {
 		err := s.attempt(next)
 		if err == nil || !s.restarts() {
@@ -82,18 +82,18 @@ func (s *stream) begin(next plan) error {
 }
 
 // moves reports whether a stream that can restart gets another attempt after one has failed. at is nil if that one was not sent.
-func (s *stream) moves(failed *plan, at *Endpoint, cause error) bool {
+func (s *stream) moves(failed *attemptSpec, at *Endpoint, cause error) bool {
 	mayMove, hasNext := s.pool.prospects(s.caller, failed)
 	return mayMove && s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext && at != nil}) == move
 }
 
-func (s *stream) attempt(next plan) error {
+func (s *stream) attempt(next attemptSpec) error {
 	s.pool.awaitMember(s.caller)
 	c := s.pool.newCall(s.caller, next, s.rule != stays)
-	c.resent, c.queues, c.renews = len(next.tried), s.queues, s.rule == renews
+	c.hedged, c.queues, c.renews = len(next.tried), s.queues, s.rule == renews
 	if c.renews {
 		s.pool.mu.Lock()
-		c.resent = s.pool.mu.renewalsResent
+		c.hedged = s.pool.mu.renewalsHedged
 		s.pool.mu.Unlock()
 	}
 	finish := func(error) { s.pool.finish(c, context.Canceled) } // the deadline of a stream says nothing about its endpoint
@@ -160,7 +160,7 @@ func (s *stream) RecvMsg(m any) error {
 		p.mu.heartbeat = pendingHeartbeat{}
 	}
 	if c.awaits == aRead {
-		p.mu.renewalsResent = 0
+		p.mu.renewalsHedged = 0
 	}
 	if c.endpoint != nil {
 		c.endpoint.heard = time.Now()
@@ -196,10 +196,10 @@ func (s *stream) restart(cause error) error {
 		return cause
 	}
 	failed := s.pool.finish(s.call, context.Canceled)
-	if failed == nil || !s.moves(&s.call.plan, failed, cause) {
+	if failed == nil || !s.moves(&s.call.attemptSpec, failed, cause) {
 		return cause
 	}
-	if err := s.begin(plan{conn: s.call.conn, awaits: s.call.awaits, tried: append(s.call.tried, failed)}); err != nil {
+	if err := s.begin(attemptSpec{conn: s.call.conn, awaits: s.call.awaits, tried: append(s.call.tried, failed)}); err != nil {
 		return err
 	}
 	if err := s.ClientStream.SendMsg(s.request); err != nil && err != io.EOF { // io.EOF: RecvMsg returns the reason

@@ -11,6 +11,11 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
+// With fixed times, the probes of idle clients would grow with their number, and would overload a member just when it is slow. So a
+// member tells its clients an interval, which grows with its load (package pace), and a pool stretches its times accordingly. The
+// calls of the application still cause early probes, since a caller waits for them. The client's shortest lease limits the
+// stretching: the pool must leave a silent member early enough to renew that lease elsewhere.
+
 // situation is what the times of a pool depend on.
 type situation struct {
 	interval  pace.Interval
@@ -32,7 +37,7 @@ type timing struct {
 
 	firstSpare         time.Duration // how long the probes of all endpoints must have failed before a spare connection is opened
 	opensSpares        bool
-	copiesAfterRefusal bool // see evidence.callLimit
+	hedgesAfterRefusal bool // see evidence.callLimit
 }
 
 const (
@@ -48,8 +53,9 @@ func timingOf(s situation) timing {
 	t.idle = probeInterval + t.slack
 	switch {
 	case s.endpoints == 1:
-		t.idle, t.copiesAfterRefusal = max(t.idle, min(idleInterval, ttl/2-overdueBase)), true
-		t.firstSpare -= min(t.slack, spareDelay/2) // the slack has used up the time that is left for its only remedy
+		t.idle, t.hedgesAfterRefusal = max(t.idle, min(idleInterval, ttl/2-overdueBase)), true
+		// A spare connection is the only remedy here, and the slack has already delayed the detection of the failure.
+		t.firstSpare -= min(t.slack, spareDelay/2)
 	case !s.hasHeard && s.age < newcomerTime:
 		// The members are more likely to be busy with other new clients than to have failed together. A newcomer does not
 		// know the interval, so its budget would not restrain it. It waits for its first requests and connections.

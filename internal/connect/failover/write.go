@@ -52,7 +52,7 @@ func (p *Pool) write(ctx context.Context, r *request) error {
 // writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a lineage (R8).
 func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) error {
 	deadline := time.Now().Add(repeatTimeout)
-	first, then, err := p.deliver(ctx, plan{request: r, awaits: aCommit, lineageID: lineageID})
+	first, then, err := p.deliver(ctx, attemptSpec{request: r, awaits: aCommit, lineageID: lineageID})
 	if isFault(err, fault.AttemptTooOld) {
 		p.expirePosition()
 	}

@@ -134,7 +134,7 @@ func TestWrite_IsCopiedIfItIsLost(t *testing.T) {
 	})
 }
 
-func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
+func TestWrite_ContinuesBesideItsHedges(t *testing.T) {
 	for lineageID, attempts := range []int64{1, 5} {
 		simulate(t, 1, func(t *testing.T, c *cluster) {
 			c.members[0].lineageID.Store(uint64(lineageID))
@@ -147,7 +147,7 @@ func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
 	}
 }
 
-func TestWrite_StaysUncertainAfterACopy(t *testing.T) {
+func TestWrite_StaysUncertainAfterAHedge(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, c *cluster) {
 		c.reportLineage()
 		c.members[0].work.Store(int64(2 * writeLimit))
@@ -156,7 +156,7 @@ func TestWrite_StaysUncertainAfterACopy(t *testing.T) {
 			m.refusal.Store(fault.NoSpace)
 		}
 		if err := c.putOnce(); !errors.Is(err, rpctypes.ErrTimeout) {
-			t.Errorf("got %v, although the copy may have been executed", err)
+			t.Errorf("got %v, although the hedge may have been executed", err)
 		}
 	})
 }

@@ -25,7 +25,7 @@ type Predictor struct {
 	timeout time.Duration
 	needed  []string
 
-	turn     chan struct{} // capacity 1: a lock for the fields below, which is held while they are read from the cluster
+	lock     chan struct{} // capacity 1: protects the fields below, and is held while they are read from the cluster
 	held     *Held         // nil: nothing is certain to be denied
 	revision uint64        // of users and roles, when held was read
 	checked  time.Time
@@ -34,14 +34,14 @@ type Predictor struct {
 // NewPredictor returns a Predictor for a client that must read the keys with some prefixes anyway. user returns the name of
 // its user, or "" if that is unknown. The timeout limits each inquiry.
 func NewPredictor(auth pb.AuthClient, user func(context.Context) string, timeout time.Duration, needed ...string) *Predictor {
-	return &Predictor{auth: auth, user: user, timeout: timeout, needed: needed, turn: make(chan struct{}, 1)}
+	return &Predictor{auth: auth, user: user, timeout: timeout, needed: needed, lock: make(chan struct{}, 1)}
 }
 
 // MayRead returns false only if the user certainly may not read all keys with a prefix.
 func (p *Predictor) MayRead(ctx context.Context, prefix string) bool {
 	select {
-	case p.turn <- struct{}{}:
-		defer func() { <-p.turn }()
+	case p.lock <- struct{}{}:
+		defer func() { <-p.lock }()
 	case <-ctx.Done():
 		return true
 	}

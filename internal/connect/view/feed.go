@@ -26,9 +26,9 @@ import (
 //
 // With a stream and a probe for each view, an idle program would send requests in proportion to its views. But a
 // probe only asks for the store's revision and identity, and one progress notification covers all watchers of a stream.
-// So a feed passes both to each of its followers, which compare them with their own positions.
+// So a feed passes both to each of its watchers, which compare them with their own revisions.
 //
-// A failure of the stream or the probe ends the feed, and the sessions of all its followers. The next session starts a
+// A failure of the stream or the probe ends the feed, and the sessions of all its watchers. The next session starts a
 // new one. But a feed that carries heartbeats outlasts a short outage, which it only reports. Otherwise all clients would
 // afterwards read all their keys again, and renew each lease separately until then.
 type feed struct {
@@ -37,7 +37,7 @@ type feed struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	stream  *resume.Stream
-	early   chan struct{} // capacity 1: a follower wants the next probe now
+	early   chan struct{} // capacity 1: a watcher wants the next probe now
 	joined  chan struct{} // capacity 1: the interval of probes may have changed
 	running sync.WaitGroup
 
@@ -45,11 +45,11 @@ type feed struct {
 
 	mu struct {
 		sync.Mutex
-		followers map[int64]*follower // by watch ID
+		watchers map[int64]*watcher // by watch ID
 	}
 }
 
-// feeds has the feed that new followers of a store join. Its lock precedes that of a feed.
+// feeds has the feed that new watchers of a store join. Its lock precedes that of a feed.
 var feeds = struct {
 	sync.Mutex
 	byClient map[pb.WatchClient]*feed
@@ -61,45 +61,45 @@ const outageMax = 30 * time.Second
 // errOldToken ends a feed whose token was valid when its stream was opened, and may no longer be.
 var errOldToken = errors.New("the watch stream needs a new token")
 
-// join creates the watcher of a follower, which must call leave. A follower with Options.Load gets a feed of its own,
+// join creates the watcher in the store. The caller must call leave. A watcher with Options.Load gets a feed of its own,
 // because it may apply changes slowly.
-func (f *follower) join(ctx context.Context) {
+func (w *watcher) join(ctx context.Context) {
 	feeds.Lock()
 	defer feeds.Unlock()
-	fd := feeds.byClient[f.store.Watch]
-	if f.options.Load != nil {
-		fd = newFeed(ctx, f.store)
+	fd := feeds.byClient[w.store.Watch]
+	if w.options.Load != nil {
+		fd = newFeed(ctx, w.store)
 	} else if fd == nil || fd.ctx.Err() != nil {
-		if f.store.Holdings != nil {
+		if w.store.Holdings != nil {
 			ctx = metadata.AppendToOutgoingContext(ctx, heartbeatpb.Header, "true")
 		}
-		fd = newFeed(ctx, f.store)
-		feeds.byClient[f.store.Watch] = fd
+		fd = newFeed(ctx, w.store)
+		feeds.byClient[w.store.Watch] = fd
 	}
 	fd.mu.Lock()
 	defer fd.mu.Unlock()
-	f.feed = fd
-	f.id = fd.stream.Add(createRequest(f.options.Key, f.options.End, max(f.first.Revision+1, f.first.from)))
-	fd.mu.followers[f.id] = f
+	w.feed = fd
+	w.id = fd.stream.Add(createRequest(w.options.Key, w.options.End, max(w.first.Revision+1, w.first.from)))
+	fd.mu.watchers[w.id] = w
 	wake.Up(fd.joined)
 }
 
-// leave undoes join. The last follower ends the feed, and waits for its goroutines.
-func (f *follower) leave() {
-	if f.feed.remove(f) {
-		f.feed.running.Wait()
+// leave undoes join. The last watcher ends the feed, and waits for its goroutines.
+func (w *watcher) leave() {
+	if w.feed.remove(w) {
+		w.feed.running.Wait()
 	} else {
-		f.feed.stream.Send(resume.Cancel(f.id))
+		w.feed.stream.Send(resume.Cancel(w.id))
 	}
 }
 
-func (fd *feed) remove(f *follower) (last bool) {
+func (fd *feed) remove(w *watcher) (last bool) {
 	feeds.Lock()
 	defer feeds.Unlock()
 	fd.mu.Lock()
 	defer fd.mu.Unlock()
-	delete(fd.mu.followers, f.id)
-	if len(fd.mu.followers) > 0 {
+	delete(fd.mu.watchers, w.id)
+	if len(fd.mu.watchers) > 0 {
 		return false
 	}
 	fd.cancel(nil)
@@ -111,7 +111,7 @@ func (fd *feed) remove(f *follower) (last bool) {
 
 func newFeed(ctx context.Context, store coord.Store) *feed {
 	fd := &feed{store: store, early: make(chan struct{}, 1), joined: make(chan struct{}, 1)}
-	fd.mu.followers = map[int64]*follower{}
+	fd.mu.watchers = map[int64]*watcher{}
 	fd.ctx, fd.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	fd.stream = watch(fd.ctx, store, fd.movesOn)
 	fd.running.Go(func() { fd.cancel(fd.receive()) })
@@ -134,8 +134,8 @@ func (fd *feed) movesOn(err error) bool {
 func (fd *feed) outlasts(err error) bool { return fd.carries.Load() && failover.Transient(err) }
 
 func (fd *feed) report(err error) {
-	for _, f := range fd.followers() {
-		f.report(err)
+	for _, w := range fd.watchers() {
+		w.report(err)
 	}
 }
 
@@ -155,13 +155,13 @@ func (fd *feed) repeat(ctx context.Context, read func() error) error {
 	}
 }
 
-func (fd *feed) followers() []*follower {
+func (fd *feed) watchers() []*watcher {
 	fd.mu.Lock()
 	defer fd.mu.Unlock()
-	return slices.AppendSeq(make([]*follower, 0, len(fd.mu.followers)), maps.Values(fd.mu.followers))
+	return slices.AppendSeq(make([]*watcher, 0, len(fd.mu.watchers)), maps.Values(fd.mu.watchers))
 }
 
-// receive passes each response of the stream to the followers that it concerns.
+// receive passes each response of the stream to the watchers that it concerns.
 func (fd *feed) receive() error {
 	for accepted := false; ; {
 		r, err := fd.stream.Recv()
@@ -178,23 +178,23 @@ func (fd *feed) receive() error {
 			wake.Up(fd.joined) // the server may have offered heartbeats
 		}
 		accepted = accepted || !r.Canceled
-		for _, f := range fd.recipients(r) {
-			f.step(func() error { return f.handle(r) })
+		for _, w := range fd.recipients(r) {
+			w.step(func() error { return w.handle(r) })
 		}
 	}
 }
 
-func (fd *feed) recipients(r *pb.WatchResponse) []*follower {
+func (fd *feed) recipients(r *pb.WatchResponse) []*watcher {
 	if r.WatchId < 0 {
 		if !r.Canceled && fd.stream.Ordering() != resume.Ordered {
 			return nil
 		}
-		return fd.followers()
+		return fd.watchers()
 	}
 	fd.mu.Lock()
 	defer fd.mu.Unlock()
-	if f := fd.mu.followers[r.WatchId]; f != nil {
-		return []*follower{f}
+	if w := fd.mu.watchers[r.WatchId]; w != nil {
+		return []*watcher{w}
 	}
 	return nil
 }
@@ -210,21 +210,21 @@ func (fd *feed) requestProgress() bool {
 
 // isSameStore reports whether the store certainly has the lineage of all copies.
 func (fd *feed) isSameStore() bool {
-	all := fd.followers()
+	all := fd.watchers()
 	if len(all) == 0 {
 		return false
 	}
-	positions := make([]lineage.Position, len(all))
-	for i, f := range all {
-		positions[i] = f.first.Position
-		positions[i].Revision = f.revision.Load()
+	revisions := make([]lineage.StoreRevision, len(all))
+	for i, w := range all {
+		revisions[i] = w.first.StoreRevision
+		revisions[i].Revision = w.revision.Load()
 	}
-	var now lineage.Position
+	var now lineage.StoreRevision
 	o := mostPatient(all).options
 	err := fd.repeat(fd.ctx, func() (err error) {
-		now, err = readPosition(fd.ctx, fd.store, o, true)
+		now, err = readRevision(fd.ctx, fd.store, o, true)
 		return err
 	})
-	isLost := func(at lineage.Position) bool { return at.ID.IsZero() || !now.Continues(at) }
-	return err == nil && !now.ID.IsZero() && !slices.ContainsFunc(positions, isLost)
+	isLost := func(at lineage.StoreRevision) bool { return at.ID.IsZero() || !now.Continues(at) }
+	return err == nil && !now.ID.IsZero() && !slices.ContainsFunc(revisions, isLost)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Poll is one long poll for a range of keys.
@@ -36,8 +37,8 @@ type Polls[T any] struct {
 	// Immutable.
 	build    func(key string, kvs []*mvccpb.KeyValue) T
 	bytesMax int64
-	waits    *coord.WaitKind // admits the watches
-	checks   turns
+	waits    *route.WaitKind // admits the watches
+	checks   semaphore
 	results  *Results[result[T]]
 
 	loads atomic.Int64 // the number of reads of whole ranges that have begun
@@ -57,13 +58,13 @@ const (
 
 // NewPolls returns the Polls of a host. bytesMax limits the keys and values of a range, unless it is 0. The results of
 // build are shared, and must not be changed.
-func NewPolls[T any](host coord.Host, bytesMax int64, build func(key string, kvs []*mvccpb.KeyValue) T) *Polls[T] {
+func NewPolls[T any](host route.Host, bytesMax int64, build func(key string, kvs []*mvccpb.KeyValue) T) *Polls[T] {
 	limit := int(min(max(host.MemoryBytes/memoryPerWatch, watchesMin), watchesMax))
 	exceeded := coord.Exceeded("polled-ranges", "long polls are waiting for %d different folders or services; "+
 		"poll a common prefix, use a watch, or give this server more memory", limit)
 	return &Polls[T]{
 		build: build, bytesMax: bytesMax, waits: host.WaitKind(limit, exceeded),
-		checks: make(turns, checksMax), results: NewResults[result[T]](), watches: map[subject]*sharedWatch{},
+		checks: make(semaphore, checksMax), results: NewResults[result[T]](), watches: map[subject]*sharedWatch{},
 	}
 }
 

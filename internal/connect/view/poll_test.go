@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -35,7 +36,7 @@ func newPolled(t *testing.T) *polled {
 		}
 		return c.Execute()
 	})
-	p.polls = NewPolls(coord.Host{}, 0, func(_ string, kvs []*mvccpb.KeyValue) (text string) {
+	p.polls = NewPolls(route.Host{}, 0, func(_ string, kvs []*mvccpb.KeyValue) (text string) {
 		p.builds.Add(1)
 		for _, kv := range kvs {
 			text += fmt.Sprintf("%s=%s ", kv.Key, kv.Value)

@@ -15,28 +15,28 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-// A probe asks the store for its position. It is the client's heartbeat if the server offers that. Otherwise, and if the
+// A probe asks the store for its revision. It is the client's heartbeat if the server offers that. Otherwise, and if the
 // heartbeat is missed or declined, it is a linearizable read, which may reach another member and names the cause of a failure.
 
 // overdueTime is the duration of a probe after which the views learn of an outage. Its read may time out much later.
 const overdueTime = 7 * time.Second
 
-// A check is the result of a probe for one follower.
+// A check is the result of a probe for one watcher.
 type check struct {
 	began time.Time
-	seen  int64            // the revision of the copy before the probe
-	store lineage.Position // its ID is zero if that is unknown or was not requested
-	err   error            // the follower may not read its key
+	seen  int64                 // the revision of the copy before the probe
+	store lineage.StoreRevision // its ID is zero if that is unknown or was not requested
+	err   error                 // the watcher may not read its key
 }
 
-// probeLoop probes the store as often as the most demanding follower or holding requires.
+// probeLoop probes the store as often as the most demanding watcher or holding requires.
 func (fd *feed) probeLoop() error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for n, last := 1, time.Now(); ; {
 		interval := time.Hour
-		for _, f := range fd.followers() {
-			interval = min(interval, f.options.ProbeInterval)
+		for _, w := range fd.watchers() {
+			interval = min(interval, w.options.ProbeInterval)
 		}
 		interval = max(interval, fd.store.Budget.Interval().Duration())
 		var added <-chan struct{}
@@ -75,15 +75,15 @@ func (fd *feed) probeLoop() error {
 	}
 }
 
-// probe passes the position of the store to each follower. The next probe follows after interval.
+// probe passes the revision of the store to each watcher. The next probe follows after interval.
 func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error {
-	all := fd.followers()
+	all := fd.watchers()
 	if len(all) == 0 {
 		return nil
 	}
 	seen := make([]int64, len(all))
-	for i, f := range all {
-		seen[i] = f.revision.Load()
+	for i, w := range all {
+		seen[i] = w.revision.Load()
 	}
 	overdue := time.AfterFunc(overdueTime, func() { fd.report(heartbeat.ErrUnconfirmed) })
 	defer overdue.Stop()
@@ -91,9 +91,9 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 		overdue.Stop()
 	}
 	began, reader := time.Now(), mostPatient(all)
-	at, confirmed, err := fd.ask(interval, periodic, func(ctx context.Context) (at lineage.Position, err error) {
+	at, confirmed, err := fd.ask(interval, periodic, func(ctx context.Context) (at lineage.StoreRevision, err error) {
 		err = fd.repeat(ctx, func() (err error) {
-			at, err = readPosition(ctx, fd.store, reader.options, withLineage)
+			at, err = readRevision(ctx, fd.store, reader.options, withLineage)
 			overdue.Stop()
 			withLineage = true // the store may be replaced during an outage
 			return err
@@ -108,9 +108,9 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 		return err
 	}
 	isBehind := false
-	for i, f := range all {
-		isBehind = isBehind || f.revision.Load() < at.Revision
-		f.post(check{began: began, seen: seen[i], store: at})
+	for i, w := range all {
+		isBehind = isBehind || w.revision.Load() < at.Revision
+		w.post(check{began: began, seen: seen[i], store: at})
 	}
 	if isBehind && !confirmed { // the response to a heartbeat comes with a notification
 		fd.requestProgress()
@@ -118,11 +118,11 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 	return nil
 }
 
-// ask returns the position in the response to a heartbeat, or else the result of read. A missed heartbeat may only be slow, so
+// ask returns the revision in the response to a heartbeat, or else the result of read. A missed heartbeat may only be slow, so
 // it continues beside the read, and the first result counts.
 func (fd *feed) ask(
-	interval time.Duration, periodic bool, read func(context.Context) (lineage.Position, error),
-) (at lineage.Position, confirmed bool, err error) {
+	interval time.Duration, periodic bool, read func(context.Context) (lineage.StoreRevision, error),
+) (at lineage.StoreRevision, confirmed bool, err error) {
 	if !fd.stream.OffersHeartbeats() {
 		at, err = read(fd.ctx)
 		return at, false, err
@@ -162,22 +162,22 @@ func (fd *feed) ask(
 	} else {
 		fd.store.Budget.Refill()
 	}
-	at = lineage.Position{Cluster: r.Cluster, Revision: r.Revision}
+	at = lineage.StoreRevision{Cluster: r.Cluster, Revision: r.Revision}
 	copy(at.ID[:], r.Lineage)
 	return at, true, nil
 }
 
-// readPosition returns the position of the store according to a linearizable read.
-func readPosition(ctx context.Context, store coord.Store, o Options, withLineage bool) (lineage.Position, error) {
+// readRevision returns the revision of the store according to a linearizable read.
+func readRevision(ctx context.Context, store coord.Store, o Options, withLineage bool) (lineage.StoreRevision, error) {
 	header, err := currentHeader(ctx, store, o)
 	var lineageID lineage.ID
 	if err == nil && withLineage {
 		lineageID, err = lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
 	}
-	return lineage.PositionOf(header, lineageID), err
+	return lineage.StoreRevisionOf(header, lineageID), err
 }
 
-// mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.
-func mostPatient(all []*follower) *follower {
-	return slices.MaxFunc(all, func(a, b *follower) int { return cmp.Compare(a.options.Timeout, b.options.Timeout) })
+// mostPatient returns the watcher with the longest timeout. The feed's reads use that, and its key.
+func mostPatient(all []*watcher) *watcher {
+	return slices.MaxFunc(all, func(a, b *watcher) int { return cmp.Compare(a.options.Timeout, b.options.Timeout) })
 }

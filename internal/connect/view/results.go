@@ -13,10 +13,10 @@ import (
 // Results shares values that are expensive to build, such as encoded responses, between requests. One change wakes all
 // pollers of a subject. Without sharing, each would build and hold its own copy of the same response.
 //
-// The requests for one key take turns: the first builds the value, and the others find it. Only a few values with
+// The requests for one key run one at a time: the first builds the value, and the others find it. Only a few values with
 // different keys are built at a time.
 type Results[T any] struct {
-	builds turns // immutable
+	builds semaphore // immutable
 
 	mu    sync.Mutex
 	byKey map[string]*shared[T]
@@ -25,8 +25,8 @@ type Results[T any] struct {
 
 // shared is the value for one key.
 type shared[T any] struct {
-	key  string // immutable
-	turn turns  // immutable; capacity 1
+	key  string    // immutable
+	lock semaphore // immutable; capacity 1
 
 	// Under Results.mu.
 	requests int
@@ -45,12 +45,12 @@ const (
 	resultBytesMax = 32 << 20
 	resultOverhead = 512 // counted for each value, besides its key and size
 
-	turnTimeout = 30 * time.Second // limits the wait for a turn
+	semaphoreTimeout = 30 * time.Second // limits the wait for a semaphore
 )
 
 // NewResults returns Results without values.
 func NewResults[T any]() *Results[T] {
-	return &Results[T]{builds: make(turns, buildsMax), byKey: map[string]*shared[T]{}}
+	return &Results[T]{builds: make(semaphore, buildsMax), byKey: map[string]*shared[T]{}}
 }
 
 // Get returns the recent value for a key if it is usable. Otherwise it calls build, which returns a new value and its
@@ -60,10 +60,10 @@ func (rs *Results[T]) Get(
 ) (value T, own bool, err error) {
 	s := rs.enter(key)
 	defer rs.leave(s)
-	if err := s.turn.take(ctx); err != nil {
+	if err := s.lock.take(ctx); err != nil {
 		return value, false, err
 	}
-	defer s.turn.release()
+	defer s.lock.release()
 	rs.mu.Lock()
 	recent := s.value
 	rs.mu.Unlock()
@@ -87,7 +87,7 @@ func (rs *Results[T]) enter(key string) *shared[T] {
 	defer rs.mu.Unlock()
 	s := rs.byKey[key]
 	if s == nil {
-		s = &shared[T]{key: key, turn: make(turns, 1)}
+		s = &shared[T]{key: key, lock: make(semaphore, 1)}
 		rs.byKey[key] = s
 	}
 	s.requests++
@@ -141,19 +141,19 @@ func (rs *Results[T]) drop(s *shared[T]) {
 	}
 }
 
-// turns is a semaphore that limits concurrent requests.
-type turns chan struct{}
+// A semaphore limits concurrent requests.
+type semaphore chan struct{}
 
-func (t turns) take(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, turnTimeout)
+func (s semaphore) take(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, semaphoreTimeout)
 	defer cancel()
 	select {
-	case t <- struct{}{}:
+	case s <- struct{}{}:
 		return nil
 	case <-limited.Done():
 		return cmp.Or(ctx.Err(), error(coord.Errorf(http.StatusServiceUnavailable,
-			"the store has not served earlier polls within %v: retry, or use another member", turnTimeout)))
+			"the store has not served earlier polls within %v: retry, or use another member", semaphoreTimeout)))
 	}
 }
 
-func (t turns) release() { <-t }
+func (s semaphore) release() { <-s }

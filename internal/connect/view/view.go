@@ -39,6 +39,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/connect/pages"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -130,7 +131,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 	ctx = failover.Background(ctx)
 	var afterFailure pause.Backoff
 	atQuota := pause.Backoff{Min: time.Second, Max: QuotaDelayMax}
-	for at := new(position); ; {
+	for at := new(checkpoint); ; {
 		err := session(ctx, store, o, at)
 		if s := (stop{}); errors.As(err, &s) {
 			return s.error
@@ -181,10 +182,13 @@ func read(
 	ctx context.Context, store coord.Store, key, end string, timeout time.Duration, bytesMax int64,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
 	request := &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: knob.Apply(knob.ViewPage, int64(100))}
-	for total := int64(0); ; {
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		page, err := store.KV.Range(limited, request)
-		cancel()
+	readPage := func(r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return store.KV.Range(ctx, r)
+	}
+	total := int64(0)
+	for page, err := range pages.Pinned(request, readPage) {
 		if err != nil {
 			return nil, nil, err
 		}
@@ -199,27 +203,24 @@ func read(
 		if total += size; bytesMax > 0 && total > bytesMax {
 			return nil, nil, ErrTooLarge
 		}
-		if !page.More || len(page.Kvs) == 0 {
-			return kvs, header, nil
-		}
-		knob.ViewPage.Reach()
-		request = &pb.RangeRequest{
-			Key: []byte(string(kvs[len(kvs)-1].Key) + "\x00"), RangeEnd: request.RangeEnd, Revision: header.Revision,
-			Limit: min(max(int64(len(page.Kvs))*pageBytes/size, 1), knob.Apply(knob.ViewPage, int64(10_000))),
+		if page.More {
+			knob.ViewPage.Reach()
+			request.Limit = min(max(int64(len(page.Kvs))*pageBytes/size, 1), knob.Apply(knob.ViewPage, int64(10_000)))
 		}
 	}
+	return kvs, header, nil
 }
 
 // session makes the copy valid, and follows the changes until something fails. It advances at.
-func session(ctx context.Context, store coord.Store, o Options, at *position) error {
+func session(ctx context.Context, store coord.Store, o Options, at *checkpoint) error {
 	if err := load(ctx, store, o, at); err != nil {
 		return err
 	}
-	f := newFollower(store, o, *at)
-	f.join(ctx)
-	defer f.leave()
-	err := f.run(ctx)
-	at.Revision = f.revision.Load()
+	w := newWatcher(store, o, *at)
+	w.join(ctx)
+	defer w.leave()
+	err := w.run(ctx)
+	at.Revision = w.revision.Load()
 	if errors.Is(err, ErrReplaced) {
 		at.lost = ErrReplaced
 	}
@@ -227,15 +228,15 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 }
 
 // load makes the copy valid.
-func load(ctx context.Context, store coord.Store, o Options, at *position) error {
-	if o.End == "" || o.Load != nil { // one key costs no more than a turn, and Load serves a single command
-		store = store.WithoutTurns()
+func load(ctx context.Context, store coord.Store, o Options, at *checkpoint) error {
+	if o.End == "" || o.Load != nil { // one key costs no more than an admission slot, and Load serves a single command
+		store = store.WithoutSlots()
 	}
-	turn, err := store.Turn(ctx, o.Timeout)
-	defer turn.End()
-	if err == nil && turn.Lineage.IsZero() {
+	slot, err := store.AcquireSlot(ctx, o.Timeout)
+	defer slot.Release()
+	if err == nil && slot.Lineage.IsZero() {
 		// Read the history ID before the keys, so that a probe notices a restore between the two.
-		turn.Lineage, err = lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
+		slot.Lineage, err = lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
 	}
 	if err != nil {
 		return err
@@ -244,10 +245,10 @@ func load(ctx context.Context, store coord.Store, o Options, at *position) error
 	if o.Load != nil {
 		begin = at.resume
 	}
-	if err := begin(ctx, store, o, turn.Lineage); err != nil {
+	if err := begin(ctx, store, o, slot.Lineage); err != nil {
 		return err
 	}
-	at.ID = cmp.Or(at.ID, turn.Lineage)
+	at.ID = cmp.Or(at.ID, slot.Lineage)
 	return nil
 }
 

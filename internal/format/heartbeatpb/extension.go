@@ -15,7 +15,7 @@ const (
 	// RequestBytesMax limits the size of a Request. It allows for about a thousand instances of services.
 	RequestBytesMax = 256 << 10
 
-	// QueuedInterval is the time between two responses to a client that waits for a turn.
+	// QueuedInterval is the time between two responses to a client that waits for an admission slot.
 	QueuedInterval = 10 * time.Second
 )
 

@@ -32,30 +32,30 @@ type File struct {
 
 // place is the place of a block in the file.
 type place struct {
-	last           position // not below the keys of the block, and below those of the next one
+	last           abbreviatedKey // not below the keys of the block, and below those of the next one
 	offset, length uint32
 }
 
-// position orders keys by the 12 bytes after the first one. Keys with equal positions may be in
+// An abbreviatedKey orders keys by the 12 bytes after the first one. Keys with equal abbreviations may be in
 // different blocks, of which Get reads one.
-type position struct {
+type abbreviatedKey struct {
 	high uint64
 	low  uint32
 }
 
-const positionBytes = 1 + 8 + 4
+const abbreviatedBytes = 1 + 8 + 4
 
-func positionOf(key []byte) position {
-	var b [positionBytes]byte
+func abbreviate(key []byte) abbreviatedKey {
+	var b [abbreviatedBytes]byte
 	copy(b[:], key)
-	return position{binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint32(b[9:])}
+	return abbreviatedKey{binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint32(b[9:])}
 }
 
-// lastOf returns the position of the last key that is not above a separator of blocks. Pebble
+// lastOf returns the abbreviation of the last key that is not above a separator of blocks. Pebble
 // shortens separators, and a key that begins with one is above it.
-func lastOf(separator []byte) position {
-	p := positionOf(separator)
-	if len(separator) < positionBytes {
+func lastOf(separator []byte) abbreviatedKey {
+	p := abbreviate(separator)
+	if len(separator) < abbreviatedBytes {
 		if p.low == 0 {
 			p.high--
 		}
@@ -64,7 +64,7 @@ func lastOf(separator []byte) position {
 	return p
 }
 
-func (p position) below(q position) bool {
+func (p abbreviatedKey) below(q abbreviatedKey) bool {
 	return p.high < q.high || (p.high == q.high && p.low < q.low)
 }
 
@@ -155,7 +155,7 @@ func initRows(m *block.Metadata, data []byte) error {
 // Get returns a copy of the value at key, in buf if it fits, and whether it was found. It may miss a row that is in
 // the file.
 func (f *File) Get(key, buf []byte) (value []byte, found bool, err error) {
-	at := positionOf(key)
+	at := abbreviate(key)
 	i := sort.Search(len(f.blocks), func(i int) bool { return !f.blocks[i].last.below(at) })
 	if i == len(f.blocks) {
 		return nil, false, nil

@@ -10,12 +10,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Conditions are the headers of the routes that honor conditions on a key (RFC 9110, section 13).
-var Conditions = []coord.Parameter{
-	coord.Text(coord.IfMatch, "The key must have one of these ETags, or with * must exist."),
-	coord.Text(coord.IfNoneMatch, "The key must have none of these ETags, or with * must not exist."),
+var Conditions = []route.Parameter{
+	route.Text(route.IfMatch, "The key must have one of these ETags, or with * must exist."),
+	route.Text(route.IfNoneMatch, "The key must have none of these ETags, or with * must not exist."),
 }
 
 // ETag returns the ETag of a key that was last changed at a revision.
@@ -27,7 +28,7 @@ var (
 )
 
 // IsConditional reports whether a request has a condition.
-func IsConditional(h http.Header) bool { return h[coord.IfMatch] != nil || h[coord.IfNoneMatch] != nil }
+func IsConditional(h http.Header) bool { return h[route.IfMatch] != nil || h[route.IfNoneMatch] != nil }
 
 // FailedCondition returns the name of the first header whose condition is false, or "". The revision of a key that does not
 // exist is 0.
@@ -38,10 +39,10 @@ func FailedCondition(h http.Header, revision int64) string {
 		return revision != 0 && listed
 	}
 	switch {
-	case h[coord.IfMatch] != nil && !matches(coord.IfMatch):
-		return coord.IfMatch
-	case matches(coord.IfNoneMatch):
-		return coord.IfNoneMatch
+	case h[route.IfMatch] != nil && !matches(route.IfMatch):
+		return route.IfMatch
+	case matches(route.IfNoneMatch):
+		return route.IfNoneMatch
 	}
 	return ""
 }
@@ -51,7 +52,7 @@ func FailedCondition(h http.Header, revision int64) string {
 func revisionsIn(h http.Header, name string) (revisions []int64, wildcard bool) {
 	list := strings.Join(h[name], ",")
 	for _, tag := range etag.FindAllString(list, -1) {
-		if name == coord.IfNoneMatch {
+		if name == route.IfNoneMatch {
 			tag = strings.TrimPrefix(tag, "W/")
 		}
 		revision, _ := strconv.ParseInt(strings.Trim(tag, `"`), 10, 64)
@@ -74,15 +75,15 @@ func ConditionError(header string, revision int64) error {
 // WriteIf returns a transaction that executes a write if the conditions of a request hold. Pass its response to Written.
 // One transaction decides, so that a repetition with an Idempotency-Key gets the first result.
 func WriteIf(h http.Header, key []byte, write Op) (*pb.TxnRequest, error) {
-	for _, name := range []string{coord.IfMatch, coord.IfNoneMatch} {
+	for _, name := range []string{route.IfMatch, route.IfNoneMatch} {
 		if values := h[name]; values != nil && !etagList.MatchString(strings.Join(values, ",")) {
 			return nil, coord.Invalid(name, `must be * or a list of ETags with their quotes, such as "17"`)
 		}
 	}
 	read := Range(&pb.RangeRequest{Key: key, KeysOnly: true})
-	txn := &pb.TxnRequest{Compare: matchesNone(h, coord.IfNoneMatch, key), Success: []Op{write}, Failure: []Op{read}}
-	if h[coord.IfMatch] != nil {
-		txn = &pb.TxnRequest{Compare: matchesNone(h, coord.IfMatch, key), Success: []Op{read}, Failure: []Op{Nested(txn)}}
+	txn := &pb.TxnRequest{Compare: matchesNone(h, route.IfNoneMatch, key), Success: []Op{write}, Failure: []Op{read}}
+	if h[route.IfMatch] != nil {
+		txn = &pb.TxnRequest{Compare: matchesNone(h, route.IfMatch, key), Success: []Op{read}, Failure: []Op{Nested(txn)}}
 	}
 	return txn, nil
 }

@@ -41,7 +41,7 @@ func (k *Keeper) Drop() {
 }
 
 // IsLost reports whether the last call of Keep has found its holding expired or changed. After an outage, that is true for all
-// clients at once, and nothing is left to save by haste. So the owner should take a turn before its first request.
+// clients at once, and nothing is left to save by haste. So the owner should acquire an admission slot before its first request.
 func (k *Keeper) IsLost() bool { return k.isLost }
 
 // IsCarried reports whether heartbeats renew a holding that was intact at the last one.

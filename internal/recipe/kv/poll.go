@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // pollInterval is the time between two readings for metrics.
@@ -14,7 +14,7 @@ const pollInterval = 5 * time.Second
 // Poll passes the result of read to publish every few seconds, until ctx ends. The result is the zero value
 // if read fails, and while the host has no keys with the prefix. Proxies do not poll: members report the same.
 func Poll[T any](
-	ctx context.Context, host coord.Host, prefix string, read func(context.Context) (T, error), publish func(T),
+	ctx context.Context, host route.Host, prefix string, read func(context.Context) (T, error), publish func(T),
 ) {
 	for ; host.HasKeys != nil && ctx.Err() == nil; pause.For(ctx, pollInterval) {
 		var result T

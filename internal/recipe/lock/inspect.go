@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/pages"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
@@ -173,8 +174,8 @@ func describedNames(ctx context.Context, s coord.Store, limit int) (names map[st
 	names = map[string]bool{}
 	request := kv.Prefix(ClientPrefix)
 	request.KeysOnly, request.Limit = true, 1000
-	for {
-		r, err := s.KV.Range(ctx, request)
+	read := func(r *pb.RangeRequest) (*pb.RangeResponse, error) { return s.KV.Range(ctx, r) }
+	for r, err := range pages.Unpinned(request, read) { // the names are only candidates, whose locks are read afterwards
 		if err != nil {
 			return names, true, unlessDenied(err)
 		}
@@ -186,12 +187,9 @@ func describedNames(ctx context.Context, s coord.Store, limit int) (names map[st
 				}
 				names[key[:slash]] = true
 			}
-			request.Key = append(pair.Key, 0)
-		}
-		if !r.More {
-			return names, true, nil
 		}
 	}
+	return names, true, nil
 }
 
 func addLeasedNames(ctx context.Context, s coord.Store, names map[string]bool) (complete bool, _ error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 	"github.com/kvorum/kvorum/metric"
 )
@@ -117,7 +118,7 @@ func TestModule_ExportsHoldersAndWaiters(t *testing.T) {
 		acquire(t, s.Store, Request{Name: "\xff"})
 		startWaiter(t, s.Store, Request{Name: "l"})
 		metrics := new(metric.Registry)
-		m := NewModule(coord.Host{
+		m := NewModule(route.Host{
 			Store: s.Store, HasKeys: func(string) bool { return true }, Metrics: metrics, Logger: slog.Default(),
 		})
 		ctx, cancel := context.WithCancel(t.Context())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // metricLocksMax limits the locks that have metrics, because each name is a label.
@@ -22,16 +23,16 @@ const (
 
 // Module serves the routes and metrics of locks.
 type Module struct {
-	host    coord.Host
+	host    route.Host
 	locks   atomic.Pointer[[]Lock]
-	waiting *coord.WaitKind
-	life    *coord.Lifetime // has the waiters without a ticket
+	waiting *route.WaitKind
+	life    *route.Lifetime // has the waiters without a ticket
 }
 
 // NewModule registers the metrics with the host.
-func NewModule(host coord.Host) *Module {
+func NewModule(host route.Host) *Module {
 	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
-	m := &Module{host: host, waiting: newWaitKind(host, int(limit)), life: coord.NewLifetime()}
+	m := &Module{host: host, waiting: newWaitKind(host, int(limit)), life: route.NewLifetime()}
 	m.locks.Store(new([]Lock))
 	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
 		func(yield func(float64, ...string)) {
@@ -54,7 +55,7 @@ func NewModule(host coord.Host) *Module {
 	return m
 }
 
-func newWaitKind(host coord.Host, limit int) *coord.WaitKind {
+func newWaitKind(host route.Host, limit int) *route.WaitKind {
 	return host.WaitKind(limit, coord.Exceeded("lock-waiters",
 		"%d requests are waiting for locks; retry, use another server, or give this one more memory", limit))
 }
@@ -74,7 +75,7 @@ func (m *Module) acquire(ctx context.Context, s coord.Store, r Request) (Grant, 
 		return Acquire(ctx, s, r)
 	}
 	if !m.life.Admit() {
-		return Grant{}, coord.ErrStopping
+		return Grant{}, route.ErrStopping
 	}
 	defer m.life.Done()
 
@@ -83,12 +84,12 @@ func (m *Module) acquire(ctx context.Context, s coord.Store, r Request) (Grant, 
 	defer context.AfterFunc(m.life.Context(), cancel)()
 	g, err := Acquire(ctx, s, r)
 	if err != nil && m.life.Context().Err() != nil {
-		err = coord.ErrStopping
+		err = route.ErrStopping
 	}
 	return g, err
 }
 
-// Run implements coord.Module.
+// Run implements route.Module.
 func (m *Module) Run(ctx context.Context) {
 	kv.Poll(ctx, m.host, ClientPrefix, func(ctx context.Context) ([]Lock, error) {
 		names, _, err := describedNames(ctx, m.host.Store, metricLocksMax)

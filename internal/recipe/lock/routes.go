@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Limits of the HTTP API.
@@ -26,37 +27,37 @@ const (
 	waitMax       = time.Hour
 )
 
-// Routes implements coord.Module.
-func (m *Module) Routes() []coord.Route {
+// Routes implements route.Module.
+func (m *Module) Routes() []route.Route {
 	var (
-		name   = coord.Text("name", "Name of the lock. Write a slash as %2F.")
-		holder = coord.Text("id", "ID from the response that granted the lock.")
-		fenced = []coord.Parameter{
-			coord.Text("key", "Key to change.").Required(),
-			coord.Text("fence", "LOCK:TOKEN, the fence field of the grant.").Required(),
+		name   = route.Text("name", "Name of the lock. Write a slash as %2F.")
+		holder = route.Text("id", "ID from the response that granted the lock.")
+		fenced = []route.Parameter{
+			route.Text("key", "Key to change.").Required(),
+			route.Text("fence", "LOCK:TOKEN, the fence field of the grant.").Required(),
 		}
 		fencedStatuses = map[int]string{200: "The key was changed.", 412: "The token does not hold the lock, or a condition is false."}
 	)
 	const lost, tooManyWaiters = "The lock was lost.", "The limit lock-waiters or a quota is reached."
-	return coord.Tagged("locks", []coord.Route{
+	return route.Tagged("locks", []route.Route{
 		{
 			Pattern: "GET /api/v1/locks", Name: "listLocks", Summary: "List the locks and elections in use",
 			Serve: m.serveList, Returns: Listing{},
 		},
 		{
 			Pattern: "GET /api/v1/locks/{name}", Name: "getLock", Summary: "Read a lock, or wait until its holders change",
-			Parameters: []coord.Parameter{name, coord.Since, coord.Wait},
+			Parameters: []route.Parameter{name, route.Since, route.Wait},
 			Serve:      m.serveGet, Needs: needs(grant.Read), Returns: Lock{},
 			Statuses: map[int]string{429: tooManyWaiters},
 		},
 		{
 			Pattern: "POST /api/v1/locks/{name}", Name: "acquireLock", Summary: "Acquire a lock, or campaign in an election",
-			Parameters: []coord.Parameter{
-				name, coord.Duration("ttl", "Default 10 s."), coord.Wait,
-				coord.Integer("limit", "Number of holders; default 1."),
-				coord.Text("owner", "Describes the client."),
-				coord.Text("value", "Proposal in an election."),
-				coord.Text("ticket", "Unique string of 16 bytes or more. A retry with it keeps its place in line."),
+			Parameters: []route.Parameter{
+				name, route.Duration("ttl", "Default 10 s."), route.Wait,
+				route.Integer("limit", "Number of holders; default 1."),
+				route.Text("owner", "Describes the client."),
+				route.Text("value", "Proposal in an election."),
+				route.Text("ticket", "Unique string of 16 bytes or more. A retry with it keeps its place in line."),
 			},
 			Serve: m.serveAcquire, Needs: needs(grant.ReadWrite), Returns: granted{}, Details: conflict{},
 			Statuses: map[int]string{
@@ -66,20 +67,20 @@ func (m *Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "PUT /api/v1/locks/{name}/{id}", Name: "renewLock", Summary: "Renew a lock",
-			Parameters: []coord.Parameter{name, holder},
+			Parameters: []route.Parameter{name, holder},
 			Serve:      serveRenew, Urgent: true, Needs: needs(grant.ReadWrite), Returns: granted{},
 			Statuses: map[int]string{409: "The client is still waiting.", 410: lost},
 		},
 		{
 			Pattern: "DELETE /api/v1/locks/{name}/{id}", Name: "releaseLock",
 			Summary:    "Release a lock, or stop waiting for it",
-			Parameters: []coord.Parameter{name, holder},
+			Parameters: []route.Parameter{name, holder},
 			Serve:      serveRelease, Urgent: true, Needs: needs(grant.ReadWrite),
 			Statuses: map[int]string{204: "Released.", 410: lost},
 		},
 		{
 			Pattern: "PUT /api/v1/fenced", Name: "fencedPut", Summary: "Write a key while a token holds a lock",
-			Parameters: fenced, RequestHeaders: kv.Conditions, Body: coord.RawBody(valueBytesMax),
+			Parameters: fenced, RequestHeaders: kv.Conditions, Body: route.RawBody(valueBytesMax),
 			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
 		},
 		{
@@ -96,13 +97,13 @@ func Subject(name string) grant.Subject {
 	return grant.Prefix(entries).Named("--lock", name)
 }
 
-func needs(permission string) func(*coord.Request) []grant.Grant {
-	return func(r *coord.Request) []grant.Grant {
+func needs(permission string) func(*route.Request) []grant.Grant {
+	return func(r *route.Request) []grant.Grant {
 		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
 	}
 }
 
-func fencedNeeds(r *coord.Request) []grant.Grant {
+func fencedNeeds(r *route.Request) []grant.Grant {
 	fence, _ := ParseFence(r.Params.Get("fence")) // serveFenced has accepted it
 	permission := grant.Write
 	if kv.IsConditional(r.Header) {
@@ -114,11 +115,11 @@ func fencedNeeds(r *coord.Request) []grant.Grant {
 	}
 }
 
-func (m *Module) serveList(r *coord.Request) (any, error) {
+func (m *Module) serveList(r *route.Request) (any, error) {
 	return listVisible(r.Context(), m.host.Store, r.Store)
 }
 
-func (m *Module) serveGet(r *coord.Request) (any, error) {
+func (m *Module) serveGet(r *route.Request) (any, error) {
 	since, errSince := r.Int("since", 0, 0, math.MaxInt64)
 	wait, errWait := r.Duration("wait", time.Minute, 0, waitMax)
 	if err := cmp.Or(errSince, errWait); err != nil {
@@ -168,7 +169,7 @@ func checkText(field, text string) error {
 	return nil
 }
 
-func requestOf(r *coord.Request) (Request, error) {
+func requestOf(r *route.Request) (Request, error) {
 	q := Request{Name: r.PathValue("name"), Value: r.Params.Get("value"), Ticket: r.Params.Get("ticket")}
 	q.Client.Owner = r.Params.Get("owner")
 	q.Client.Host, _, _ = net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
@@ -189,7 +190,7 @@ func requestOf(r *coord.Request) (Request, error) {
 	return q, err
 }
 
-func (m *Module) serveAcquire(r *coord.Request) (any, error) {
+func (m *Module) serveAcquire(r *route.Request) (any, error) {
 	began := time.Now()
 	q, err := requestOf(r)
 	if err != nil {
@@ -218,7 +219,7 @@ func (m *Module) serveAcquire(r *coord.Request) (any, error) {
 	return responseOf(g, began), err
 }
 
-func leaseOf(r *coord.Request) (int64, error) {
+func leaseOf(r *route.Request) (int64, error) {
 	lease, err := strconv.ParseInt(r.PathValue("id"), 16, 64)
 	if err != nil {
 		return 0, coord.Invalid("id", "must be the hexadecimal ID of a holder; write a slash in a lock's name as %%2F")
@@ -226,7 +227,7 @@ func leaseOf(r *coord.Request) (int64, error) {
 	return lease, nil
 }
 
-func serveRenew(r *coord.Request) (any, error) {
+func serveRenew(r *route.Request) (any, error) {
 	began := time.Now()
 	lease, err := leaseOf(r)
 	if err != nil {
@@ -238,7 +239,7 @@ func serveRenew(r *coord.Request) (any, error) {
 	return responseOf(g, began), err
 }
 
-func serveRelease(r *coord.Request) (any, error) {
+func serveRelease(r *route.Request) (any, error) {
 	lease, err := leaseOf(r)
 	if err != nil {
 		return nil, err
@@ -246,7 +247,7 @@ func serveRelease(r *coord.Request) (any, error) {
 	return nil, Release(r.Context(), r.Store, r.PathValue("name"), lease)
 }
 
-func serveFenced(r *coord.Request) (any, error) {
+func serveFenced(r *route.Request) (any, error) {
 	fence, err := ParseFence(r.Params.Get("fence"))
 	if err != nil {
 		return nil, coord.Invalid("fence", "%v", err)

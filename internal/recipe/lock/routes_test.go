@@ -9,13 +9,13 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 func TestRoutes_AcquireRenewFenceAndRelease(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
-		do := s.Routes(NewModule(coord.Host{}))
+		do := s.Routes(NewModule(route.Host{}))
 		const path = "/api/v1/locks/a%2Fb"
 		var first, second granted
 		if err := json.Unmarshal(do("POST "+path, "owner=me&ttl=5", http.StatusOK).Body.Bytes(), &first); err != nil {
@@ -48,7 +48,7 @@ func TestRoutes_AcquireRenewFenceAndRelease(t *testing.T) {
 
 func TestRoutes_NameTheInvalidField(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
-		do := s.Routes(NewModule(coord.Host{}))
+		do := s.Routes(NewModule(route.Host{}))
 		for request, field := range map[string]string{
 			"POST /api/v1/locks/l?ttl=0":           "ttl",
 			"POST /api/v1/locks/l?wait=2h":         "wait",
@@ -74,8 +74,8 @@ func TestRoutes_NameTheInvalidField(t *testing.T) {
 
 func TestRoutes_LimitWaitingRequests(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
-		m := NewModule(coord.Host{})
-		m.waiting = newWaitKind(coord.Host{}, 2)
+		m := NewModule(route.Host{})
+		m.waiting = newWaitKind(route.Host{}, 2)
 		do := s.Routes(m)
 		var held granted
 		if err := json.Unmarshal(do("POST /api/v1/locks/l", "ttl=1h", http.StatusOK).Body.Bytes(), &held); err != nil {

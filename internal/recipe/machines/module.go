@@ -9,25 +9,26 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
-// Module is a coord.Module that serves the list.
-type Module struct{ Host coord.Host }
+// Module is a route.Module that serves the list.
+type Module struct{ Host route.Host }
 
 // Run returns at once: there is no background work.
 func (Module) Run(context.Context) {}
 
 // Routes returns the route of the list.
-func (m Module) Routes() []coord.Route {
-	return []coord.Route{{
+func (m Module) Routes() []route.Route {
+	return []route.Route{{
 		Pattern: "GET /api/v1/machines", Name: "listMachines", Tag: "services",
 		Summary:    "List the machines that run sync with --report",
-		Parameters: []coord.Parameter{coord.Text("prefix", "Only machines that follow a key with this prefix.")},
-		Serve: func(r *coord.Request) (any, error) {
+		Parameters: []route.Parameter{route.Text("prefix", "Only machines that follow a key with this prefix.")},
+		Serve: func(r *route.Request) (any, error) {
 			return m.client(r.Store).List(r.Context(), r.Params.Get("prefix"))
 		},
-		Needs: func(r *coord.Request) []grant.Grant {
+		Needs: func(r *route.Request) []grant.Grant {
 			folder := AsFolder(r.Params.Get("prefix"))
 			if folder == "" {
 				return nil // the only grant that could be named covers all teams

@@ -142,7 +142,7 @@ func (r *Roster) FindDead(ctx context.Context) {
 
 // Follow keeps the roster current until ctx ends or the user loses the permission.
 func (r *Roster) Follow(ctx context.Context) error {
-	return view.Follow(ctx, r.client.Store.WithoutTurns(), // it must not wait behind the machines
+	return view.Follow(ctx, r.client.Store.WithoutSlots(), // it must not wait behind the machines
 		view.Options{Key: r.scope.key, End: r.scope.end, Timeout: r.client.Timeout, Apply: r.apply})
 }
 

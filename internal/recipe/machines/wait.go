@@ -158,7 +158,7 @@ func (w *waiter) follow(ctx context.Context, c Client) (err error) {
 	for _, s := range w.scopes {
 		o := view.Options{Key: s.key, End: s.end, Timeout: c.Timeout}
 		o.Apply = func(u view.Update) error { return w.apply(ctx, s, u) }
-		wg.Go(func() { cancel(view.Follow(ctx, c.Store.WithoutTurns(), o)) }) // it must not wait behind the machines
+		wg.Go(func() { cancel(view.Follow(ctx, c.Store.WithoutSlots(), o)) }) // it must not wait behind the machines
 	}
 	wg.Wait()
 	return context.Cause(ctx)

@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // The limits of a batch: the jobs of one request, which become one Raft entry. That is about as much work as the largest transaction.
@@ -125,9 +126,9 @@ type batchResult struct {
 }
 
 // batchBody leaves room for the escapes of JSON.
-var batchBody = &coord.Body{Type: batchRequest{}, BytesMax: 8 * BatchBytesMax, Example: `{"jobs":[{"body":"first"},{"body":"second"}]}`}
+var batchBody = &route.Body{Type: batchRequest{}, BytesMax: 8 * BatchBytesMax, Example: `{"jobs":[{"body":"first"},{"body":"second"}]}`}
 
-func (m *Module) servePutBatch(r *coord.Request, name string) (any, error) {
+func (m *Module) servePutBatch(r *route.Request, name string) (any, error) {
 	var request batchRequest
 	if err := r.Decode(&request); err != nil {
 		return nil, err

@@ -13,8 +13,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/connect/pages"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // A delay ends when its lease expires, which needs no wall clock. But a lease may start again after an election, an outage, a restore or
@@ -166,14 +167,15 @@ func (s *delayScan) read(ctx context.Context, before time.Time) (soon []storedDe
 		}
 		s.revision = r.Header.Revision
 	}
+	readPage := func(r *pb.RangeRequest) (*pb.RangeResponse, error) { return s.store.KV.Range(ctx, r) }
 	for folder, err := range s.allFolders(ctx) {
 		if err != nil {
 			return nil, false, err
 		}
-		page := kv.Prefix(folder)
-		page.Limit, page.Serializable = delayPage, true
-		for more := true; more; {
-			r, err := s.store.KV.Range(ctx, page)
+		request := kv.Prefix(folder)
+		request.Limit, request.Serializable = delayPage, true
+		// The pages need no common revision: each delay is compared with s.revision, and endDelays checks that it is unchanged.
+		for r, err := range pages.Unpinned(request, readPage) {
 			if err != nil {
 				return nil, false, err
 			}
@@ -186,9 +188,6 @@ func (s *delayScan) read(ctx context.Context, before time.Time) (soon []storedDe
 				default:
 					hasLater = true
 				}
-			}
-			if more = r.More; more {
-				page.Key = append(slices.Clip(r.Kvs[len(r.Kvs)-1].Key), 0)
 			}
 		}
 	}

@@ -8,9 +8,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -55,7 +55,7 @@ func TestSuperviseDelays_EndsOverdueDelaysSoonAfterAnElection(t *testing.T) {
 			}
 			return call.Execute()
 		})
-		m := NewModule(coord.Host{Store: distant, HasKeys: func(string) bool { return true }})
+		m := NewModule(route.Host{Store: distant, HasKeys: func(string) bool { return true }})
 		m.RunAt(electedMember{at: time.Now().Add(time.Millisecond)})
 
 		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)

@@ -13,8 +13,8 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // KeyTTLDefault is how long an idempotency key is remembered by default.

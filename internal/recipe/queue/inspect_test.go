@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -112,7 +113,7 @@ func TestModule_ExportsCountsAndTheAgeOfTheOldestWaitingJob(t *testing.T) {
 		time.Sleep(7 * time.Second)
 		c.put(Put{})
 		metrics := new(metric.Registry)
-		start(t, coord.Host{Store: c.store.Store, HasKeys: func(string) bool { return true }, Metrics: metrics})
+		start(t, route.Host{Store: c.store.Store, HasKeys: func(string) bool { return true }, Metrics: metrics})
 		synctest.Wait()
 		for state, want := range map[string]float64{"waiting": 2, "delayed": 1, "claimed": 0, "dead": 0} {
 			if got := metrics.Value("kvorum_queue_jobs", name, state); got != want {

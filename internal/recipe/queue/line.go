@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // call is a request that waits in a line for its result.
@@ -49,7 +49,7 @@ func (c *call[_, _]) fail(err error) {
 // A line combines the concurrent requests of one kind for one queue. One goroutine serves them in rounds, and exists only while there
 // are any. So the more of them there are, the more share a read or a transaction.
 type line[Request, Result any] struct {
-	life *coord.Lifetime
+	life *route.Lifetime
 
 	// round serves some of the calls, and returns the others. It may wait, but must return when ctx ends:
 	// that happens when the next call arrives.
@@ -82,7 +82,7 @@ func (l *line[Request, Result]) add(c *call[Request, Result]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.mu.running && !l.life.Go(l.serve) {
-		c.fail(coord.ErrStopping)
+		c.fail(route.ErrStopping)
 		return
 	}
 	l.mu.running = true
@@ -119,7 +119,7 @@ func (l *line[Request, Result]) serve() {
 			return
 		}
 		if ctx.Err() != nil {
-			calls = failAll(calls, coord.ErrStopping)
+			calls = failAll(calls, route.ErrStopping)
 		}
 		if calls = slices.DeleteFunc(calls, (*call[Request, Result]).abandoned); len(calls) > 0 {
 			calls = l.round(untilArrival, calls)

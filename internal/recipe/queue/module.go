@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 const (
@@ -21,8 +22,8 @@ const (
 // Module serves the queues at one member or proxy.
 type Module struct {
 	// Immutable after NewModule.
-	host coord.Host
-	life *coord.Lifetime // has the goroutines of lines, and the claims in progress. Its end stops waits, but not writes
+	host route.Host
+	life *route.Lifetime // has the goroutines of lines, and the claims in progress. Its end stops waits, but not writes
 
 	member Member // nil at a proxy; immutable after RunAt
 
@@ -54,8 +55,8 @@ type Caller struct {
 }
 
 // NewModule registers the metrics with the host. The caller must call Run.
-func NewModule(host coord.Host) *Module {
-	m := &Module{host: host, life: coord.NewLifetime()}
+func NewModule(host route.Host) *Module {
+	m := &Module{host: host, life: route.NewLifetime()}
 	m.mu.queues = map[queueplan.Keys]*queue{}
 	m.listing.Store(&Listing{})
 	host.Metrics.GaugesFunc("kvorum_queue_jobs", "Jobs in a queue, by state.", func(yield func(float64, ...string)) {
@@ -79,7 +80,7 @@ func NewModule(host coord.Host) *Module {
 	return m
 }
 
-// Run implements coord.Module.
+// Run implements route.Module.
 func (m *Module) Run(ctx context.Context) {
 	var ending sync.WaitGroup
 	defer ending.Wait()
@@ -112,7 +113,7 @@ func (m *Module) queueIn(namespace, name string) *queue {
 		q = &queue{Keys: prefix, name: name, module: m}
 		q.producerLeases, q.workerLeases = newLeases(q, quotaclass.ProducerLease), newLeases(q, quotaclass.WorkerLease)
 		q.waiting.line.life, q.race.enqueues.life, q.race.claims.life = m.life, m.life, m.life
-		q.waiting.line.round, q.waiting.line.idle = q.turnRound, q.waiting.stopWatching
+		q.waiting.line.round, q.waiting.line.idle = q.reserveRound, q.waiting.stopWatching
 		q.race.enqueues.round, q.race.claims.round = q.enqueueRound, q.claimRound
 		m.mu.queues[prefix] = q
 	}

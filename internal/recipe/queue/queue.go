@@ -5,7 +5,7 @@
 //
 //  1. Module.Put (enqueue.go) sends it to a member's Service.Enqueue. There, add builds a command, and the state machine applies it
 //     with queueplan.Enqueue.
-//  2. Module.Take (take.go) keeps a worker in awaitTurn (wait.go) until the counts show a free job.
+//  2. Module.Take (take.go) keeps a worker in awaitReservation (wait.go) until the counts show a free job.
 //  3. claim (take.go) calls a member's Service.Claim. There, assign builds a command, and the state machine applies it with
 //     queueplan.Claim.
 //  4. renew, Acknowledge and release (claim.go) are plain transactions.
@@ -22,8 +22,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/subject"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // Prefix is the beginning of the keys of all queues.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // race executes commands where the store cannot. The host reads the queue, runs the planner, and sends its transaction, which fails

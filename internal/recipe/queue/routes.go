@@ -13,9 +13,10 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // The headers of a job that was taken.
@@ -33,13 +34,13 @@ const (
 	textBytesMax = 256
 )
 
-// Routes implements coord.Module.
-func (m *Module) Routes() []coord.Route {
+// Routes implements route.Module.
+func (m *Module) Routes() []route.Route {
 	var (
-		name    = coord.Text("name", "Name of the queue.")
-		receipt = coord.Text("receipt", "The Kvorum-Receipt header of the take response.")
-		job     = coord.Integer("id", "ID of the job.")
-		after   = coord.Integer("after", "The next field of the previous page.")
+		name    = route.Text("name", "Name of the queue.")
+		receipt = route.Text("receipt", "The Kvorum-Receipt header of the take response.")
+		job     = route.Integer("id", "ID of the job.")
+		after   = route.Integer("after", "The next field of the previous page.")
 
 		reads, writes = needs(grant.Read), needs(grant.ReadWrite)
 	)
@@ -48,25 +49,25 @@ func (m *Module) Routes() []coord.Route {
 		ended     = "The claim has expired or ended."
 		noDeadJob = "There is no such dead job."
 	)
-	return coord.Tagged("queues", []coord.Route{
+	return route.Tagged("queues", []route.Route{
 		{
 			Pattern: "GET /api/v1/queues", Name: "listQueues", Summary: "List the queues",
 			Serve: m.serveList, Returns: Listing{},
 		},
 		{
 			Pattern: "POST " + path, Name: "enqueue", Summary: "Add a job",
-			Parameters: []coord.Parameter{
+			Parameters: []route.Parameter{
 				name,
-				coord.Duration("delay", "Time before the job can be taken."),
-				coord.Integer("attempts", "Attempts after which the job is dead; default 5."),
-				coord.Integer("max_length", "Reject it if the queue has this many jobs."),
-				coord.Text("id", "Deduplication ID."),
-				coord.Duration("id_ttl", "How long that ID is remembered; default 10 minutes."),
+				route.Duration("delay", "Time before the job can be taken."),
+				route.Integer("attempts", "Attempts after which the job is dead; default 5."),
+				route.Integer("max_length", "Reject it if the queue has this many jobs."),
+				route.Text("id", "Deduplication ID."),
+				route.Duration("id_ttl", "How long that ID is remembered; default 10 minutes."),
 			},
-			RequestHeaders: coord.IdempotencyHeaders,
-			Body:           coord.RawBody(JobBytesMax),
+			RequestHeaders: route.IdempotencyHeaders,
+			Body:           route.RawBody(JobBytesMax),
 			Serve:          named(m.servePut), Needs: writes, Returns: Added{},
-			Headers: []coord.Parameter{coord.IdempotencyResult},
+			Headers: []route.Parameter{route.IdempotencyResult},
 			Statuses: map[int]string{
 				200: "An earlier request with this id or Idempotency-Key has added it.", 201: "The job was added.",
 				413: "The job is larger than 256 KiB.", 429: "The limit queue-length or a quota is reached.",
@@ -75,7 +76,7 @@ func (m *Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "POST " + path + "/jobs", Name: "enqueueBatch", Summary: "Add many jobs",
-			Parameters: []coord.Parameter{name}, RequestHeaders: coord.IdempotencyHeaders, Body: batchBody,
+			Parameters: []route.Parameter{name}, RequestHeaders: route.IdempotencyHeaders, Body: batchBody,
 			Serve: named(m.servePutBatch), Needs: writes, Returns: batchResponse{},
 			Statuses: map[int]string{
 				200: "The result of each job. Some may have been refused.", 413: "There are more than 500 jobs, or more than 512 KiB.",
@@ -84,114 +85,114 @@ func (m *Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "GET " + path, Name: "getQueue", Summary: "Read the statistics of a queue",
-			Parameters: []coord.Parameter{name},
+			Parameters: []route.Parameter{name},
 			Serve:      named(serveGet), Needs: reads, Returns: Info{},
 		},
 		{
 			Pattern: "DELETE " + path, Name: "deleteQueue", Summary: "Delete a queue with all its jobs",
-			Parameters: []coord.Parameter{name},
+			Parameters: []route.Parameter{name},
 			Serve:      named(serveDelete), Needs: writes, Returns: Count{},
 			Statuses: map[int]string{404: "There is no such queue."},
 		},
 		{
 			Pattern: "POST " + path + "/take", Name: "take", Summary: "Claim the oldest waiting job",
-			Parameters: []coord.Parameter{
-				name, coord.Duration("ttl", "TTL of the claim; default 30 s."), coord.Wait,
-				coord.Text("worker", "Describes the client."),
+			Parameters: []route.Parameter{
+				name, route.Duration("ttl", "TTL of the claim; default 30 s."), route.Wait,
+				route.Text("worker", "Describes the client."),
 			},
-			RequestHeaders: []coord.Parameter{
-				coord.Text("Idempotency-Key", "Unique text. A repetition with it gets the same claim, unless that has ended."),
+			RequestHeaders: []route.Parameter{
+				route.Text("Idempotency-Key", "Unique text. A repetition with it gets the same claim, unless that has ended."),
 			},
 			Serve: named(m.serveTake), Needs: writes, Returns: []byte{},
-			Headers: []coord.Parameter{
-				coord.Text(HeaderReceipt, "Identifies the claim."),
-				coord.Integer(HeaderJob, "ID of the job."),
-				coord.Integer(HeaderAttempt, "Counts from 1."),
-				coord.Integer(HeaderWaited, "The TTL began no earlier than this long after the request."),
-				coord.IdempotencyResult,
+			Headers: []route.Parameter{
+				route.Text(HeaderReceipt, "Identifies the claim."),
+				route.Integer(HeaderJob, "ID of the job."),
+				route.Integer(HeaderAttempt, "Counts from 1."),
+				route.Integer(HeaderWaited, "The TTL began no earlier than this long after the request."),
+				route.IdempotencyResult,
 			},
 			Statuses: map[int]string{200: "The job.", 204: "No job is waiting.", 429: "A quota is reached."},
 		},
 		{
 			Pattern: "GET " + path + "/claims", Name: "listClaims", Summary: "List the claimed jobs",
-			Parameters: []coord.Parameter{name, after},
+			Parameters: []route.Parameter{name, after},
 			Serve:      named(servePage(Claimed)), Needs: reads, Returns: Page{},
 		},
 		{
 			Pattern: "PUT " + path + "/claims/{receipt}", Name: "renewClaim", Summary: "Renew a claim",
-			Parameters: []coord.Parameter{
-				name, receipt, coord.Duration("ttl", "Defaults to the TTL with which the job was taken."),
+			Parameters: []route.Parameter{
+				name, receipt, route.Duration("ttl", "Defaults to the TTL with which the job was taken."),
 			},
 			Serve: named(m.serveRenew), Urgent: true, Needs: writes, Returns: renewed{},
 			Statuses: map[int]string{410: ended},
 		},
 		{
 			Pattern: "DELETE " + path + "/claims/{receipt}", Name: "acknowledge", Summary: "Acknowledge a job",
-			Parameters: []coord.Parameter{name, receipt},
+			Parameters: []route.Parameter{name, receipt},
 			Serve:      named(serveAcknowledge), Urgent: true, Needs: writes,
 			Statuses: map[int]string{204: "The job is done.", 410: ended},
 		},
 		{
 			Pattern: "POST " + path + "/claims/{receipt}/release", Name: "releaseJob",
 			Summary: "Release a job after a failure",
-			Parameters: []coord.Parameter{
+			Parameters: []route.Parameter{
 				name, receipt,
-				coord.Duration("delay", "Time before the retry; the default doubles with each attempt."),
-				coord.Failure("error", "Why the attempt has failed."),
-				coord.Boolean("interrupted",
+				route.Duration("delay", "Time before the retry; the default doubles with each attempt."),
+				route.Failure("error", "Why the attempt has failed."),
+				route.Boolean("interrupted",
 					"The job is not at fault: the attempt does not count, and the default delay is 0."),
 			},
-			RequestHeaders: []coord.Parameter{
-				coord.Text(headerStreak, "The text new after a start or a success, and otherwise this header of the last response."),
+			RequestHeaders: []route.Parameter{
+				route.Text(headerStreak, "The text new after a start or a success, and otherwise this header of the last response."),
 			},
 			Serve: named(m.serveRelease), Urgent: true, Needs: writes, Returns: Released{},
-			Headers: []coord.Parameter{
-				coord.Text(headerStreak, "Describes the worker's failures since its last success."),
-				coord.Integer(headerPause, "The worker seems to be broken, and should wait this long before its next take."),
+			Headers: []route.Parameter{
+				route.Text(headerStreak, "Describes the worker's failures since its last success."),
+				route.Integer(headerPause, "The worker seems to be broken, and should wait this long before its next take."),
 			},
 			Statuses: map[int]string{410: ended},
 		},
 		{
 			Pattern: "GET " + path + "/jobs/{id}", Name: "getJob", Summary: "Read the payload of a job",
-			Parameters: []coord.Parameter{name, job},
+			Parameters: []route.Parameter{name, job},
 			Serve:      named(serveBody), Needs: reads, Returns: []byte{},
 			Statuses: map[int]string{404: "There is no such job."},
 		},
 		{
 			Pattern: "GET " + path + "/dead", Name: "listDead", Summary: "List the dead jobs",
-			Parameters: []coord.Parameter{name, after},
+			Parameters: []route.Parameter{name, after},
 			Serve:      named(servePage(Dead)), Needs: reads, Returns: Page{},
 		},
 		{
 			Pattern: "DELETE " + path + "/dead", Name: "discardAll", Summary: "Delete all dead jobs",
-			Parameters: []coord.Parameter{name},
+			Parameters: []route.Parameter{name},
 			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
 		},
 		{
 			Pattern: "DELETE " + path + "/dead/{id}", Name: "discard", Summary: "Delete a dead job",
-			Parameters: []coord.Parameter{name, job},
+			Parameters: []route.Parameter{name, job},
 			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
 			Statuses: map[int]string{404: noDeadJob},
 		},
 		{
 			Pattern: "POST " + path + "/retry", Name: "retryAll", Summary: "Retry all dead jobs",
-			Parameters: []coord.Parameter{name},
+			Parameters: []route.Parameter{name},
 			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
 		},
 		{
 			Pattern: "POST " + path + "/retry/{id}", Name: "retry", Summary: "Retry a dead job",
-			Parameters: []coord.Parameter{name, job},
+			Parameters: []route.Parameter{name, job},
 			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
 			Statuses: map[int]string{404: noDeadJob},
 		},
 	})
 }
 
-type serveFunc = func(r *coord.Request, name string) (any, error)
+type serveFunc = func(r *route.Request, name string) (any, error)
 
 // named returns a handler that passes the name of the queue to serve, if it is valid.
-func named(serve serveFunc) func(*coord.Request) (any, error) {
-	return func(r *coord.Request) (any, error) {
+func named(serve serveFunc) func(*route.Request) (any, error) {
+	return func(r *route.Request) (any, error) {
 		if err := CheckName(r.PathValue("name")); err != nil {
 			return nil, err
 		}
@@ -202,13 +203,13 @@ func named(serve serveFunc) func(*coord.Request) (any, error) {
 // Subject returns the keys of a queue.
 func Subject(name string) grant.Subject { return grant.Prefix(PrefixOf(name)).Named("--queue", name) }
 
-func needs(permission string) func(*coord.Request) []grant.Grant {
-	return func(r *coord.Request) []grant.Grant {
+func needs(permission string) func(*route.Request) []grant.Grant {
+	return func(r *route.Request) []grant.Grant {
 		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
 	}
 }
 
-func callerOf(r *coord.Request) Caller { return Caller{Store: r.Store, Key: r.Caller} }
+func callerOf(r *route.Request) Caller { return Caller{Store: r.Store, Key: r.Caller} }
 
 // clip shortens a text that is only for people, so that it is never a reason to reject a request.
 func clip(text string) string { return strings.ToValidUTF8(text[:min(len(text), textBytesMax)], "") }
@@ -218,7 +219,7 @@ type Count struct {
 	Jobs int64 `json:"jobs"`
 }
 
-func (m *Module) serveList(r *coord.Request) (any, error) {
+func (m *Module) serveList(r *route.Request) (any, error) {
 	user := r.Store.User
 	if user == r.Header.Get("Authorization") { // a token that does not name its user
 		user = ""
@@ -226,16 +227,16 @@ func (m *Module) serveList(r *coord.Request) (any, error) {
 	return listVisible(r.Context(), m.host.Store, r.Store, user, ListMax)
 }
 
-func serveGet(r *coord.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
+func serveGet(r *route.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
 
-func serveDelete(r *coord.Request, name string) (any, error) {
+func serveDelete(r *route.Request, name string) (any, error) {
 	n, err := Delete(r.Context(), r.Store, name)
 	return Count{n}, err
 }
 
 // ParsePut returns a job without its bytes, from the parameters of its route.
 func ParsePut(parameters url.Values) (*queuepb.Job, error) {
-	r := coord.Request{Params: parameters}
+	r := route.Request{Params: parameters}
 	delay, errDelay := r.Duration("delay", 0, 0, DelayMax)
 	attempts, errAttempts := r.Int("attempts", AttemptsDefault, 1, AttemptsMax)
 	length, errLength := r.Int("max_length", LengthMax, 1, LengthMax)
@@ -258,11 +259,11 @@ func FormatPut(job *queuepb.Job) url.Values {
 	}
 }
 
-func requestIDOf(r *coord.Request) RequestID {
+func requestIDOf(r *route.Request) RequestID {
 	return RequestID{requestid.FromHTTP(r.Header.Get(requestid.Header)), requestid.FromHTTP(r.Header.Get(requestid.PositionHeader))}
 }
 
-func (m *Module) servePut(r *coord.Request, name string) (any, error) {
+func (m *Module) servePut(r *route.Request, name string) (any, error) {
 	job, err := ParsePut(r.Params)
 	if err != nil {
 		return nil, err
@@ -277,10 +278,10 @@ func (m *Module) servePut(r *coord.Request, name string) (any, error) {
 	if err != nil || added.Duplicate {
 		return added, err
 	}
-	return coord.JSON(http.StatusCreated, added), nil
+	return route.JSON(http.StatusCreated, added), nil
 }
 
-func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
+func (m *Module) serveTake(r *route.Request, name string) (any, error) {
 	began := time.Now()
 	ttl, errTTL := r.Duration("ttl", TTLDefault, time.Second, TTLMax)
 	wait, errWait := r.Duration("wait", 0, 0, waitMax)
@@ -303,7 +304,7 @@ func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
 		h.Set(requestid.ResultHeader, c.result)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(c.Body)))
-	return coord.Response{Body: c.Body}, nil
+	return route.Response{Body: c.Body}, nil
 }
 
 // renewed is the response to the renewal of a claim.
@@ -311,7 +312,7 @@ type renewed struct {
 	TTL int64 `json:"ttl" doc:"In seconds."`
 }
 
-func (m *Module) serveRenew(r *coord.Request, name string) (any, error) {
+func (m *Module) serveRenew(r *route.Request, name string) (any, error) {
 	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
 	ttl, errTTL := r.Duration("ttl", TTLOf(receipt), time.Second, TTLMax)
 	if err := cmp.Or(errReceipt, errTTL); err != nil {
@@ -320,7 +321,7 @@ func (m *Module) serveRenew(r *coord.Request, name string) (any, error) {
 	return renewed{TTL: kv.Seconds(ttl)}, m.Renew(r.Context(), callerOf(r), name, receipt, ttl)
 }
 
-func serveAcknowledge(r *coord.Request, name string) (any, error) {
+func serveAcknowledge(r *route.Request, name string) (any, error) {
 	receipt, err := ParseReceipt(r.PathValue("receipt"))
 	if err != nil {
 		return nil, err
@@ -328,7 +329,7 @@ func serveAcknowledge(r *coord.Request, name string) (any, error) {
 	return nil, Acknowledge(r.Context(), r.Store, name, receipt)
 }
 
-func (m *Module) serveRelease(r *coord.Request, name string) (any, error) {
+func (m *Module) serveRelease(r *route.Request, name string) (any, error) {
 	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
 	delay, errDelay := r.Duration("delay", BackOff, 0, DelayMax)
 	interrupted, errInterrupted := r.Bool("interrupted")
@@ -351,17 +352,17 @@ func ParseID(text string) (int64, error) {
 	return 0, coord.Invalid("id", "must be the number of a job")
 }
 
-func serveBody(r *coord.Request, name string) (any, error) {
+func serveBody(r *route.Request, name string) (any, error) {
 	id, err := ParseID(r.PathValue("id"))
 	if err != nil {
 		return nil, err
 	}
 	bytes, err := Body(r.Context(), r.Store, name, id)
-	return coord.Response{Body: bytes}, err
+	return route.Response{Body: bytes}, err
 }
 
 func servePage(read func(context.Context, coord.Store, string, int64) (Page, error)) serveFunc {
-	return func(r *coord.Request, name string) (any, error) {
+	return func(r *route.Request, name string) (any, error) {
 		after, err := r.Int("after", 0, 0, queueplan.IDEnd-1)
 		if err != nil {
 			return nil, err
@@ -371,7 +372,7 @@ func servePage(read func(context.Context, coord.Store, string, int64) (Page, err
 }
 
 func serveDead(change Repair) serveFunc {
-	return func(r *coord.Request, name string) (_ any, err error) {
+	return func(r *route.Request, name string) (_ any, err error) {
 		id := int64(All)
 		if text := r.PathValue("id"); text != "" {
 			if id, err = ParseID(text); err != nil {

@@ -16,16 +16,16 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 const namespaceBytesMax = 4 << 10
 
 // Member is the member at which a Module runs. Its methods with a context act for the client of that gRPC call, with its request ID.
 type Member interface {
-	// Plans reports whether the state machine executes the commands of queues.
-	Plans(context.Context) bool
+	// HasCommands reports whether the state machine executes the commands of queues.
+	HasCommands(context.Context) bool
 
 	// Enqueue proposes commands in one entry, and sets their results. An error concerns all of them. In a batch, each has its own
 	// request ID; see requestid.OfPart.
@@ -94,7 +94,7 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	if err != nil {
 		return nil, err
 	}
-	if !s.Module.member.Plans(ctx) {
+	if !s.Module.member.HasCommands(ctx) {
 		return nil, errEarlierFormat
 	}
 	all := make([]*submission, len(jobs))
@@ -165,7 +165,7 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 		return nil, err
 	}
 	member := s.Module.member
-	if !member.Plans(ctx) {
+	if !member.HasCommands(ctx) {
 		return nil, errEarlierFormat
 	}
 	if r.Probe {

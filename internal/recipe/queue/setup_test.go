@@ -15,8 +15,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 	"github.com/kvorum/kvorum/state"
 )
@@ -48,7 +49,7 @@ func withRaces(t *testing.T, test func(*testing.T, client)) {
 func withMember(t *testing.T, test func(*testing.T, client)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := client{t: t, store: memstore.New(t)}
-		c.member = NewModule(coord.Host{Store: c.store.Store})
+		c.member = NewModule(route.Host{Store: c.store.Store})
 		c.member.RunAt(storeMember{c.store})
 		test(t, c.as("", nil).atNewHost())
 	})
@@ -57,9 +58,9 @@ func withMember(t *testing.T, test func(*testing.T, client)) {
 // storeMember implements Member.
 type storeMember struct{ store *memstore.Store }
 
-func (storeMember) Plans(context.Context) bool { return true }
-func (storeMember) HasQuota(string) bool       { return false }
-func (storeMember) LeaseEpoch() LeaseEpoch     { return LeaseEpoch{} }
+func (storeMember) HasCommands(context.Context) bool { return true }
+func (storeMember) HasQuota(string) bool             { return false }
+func (storeMember) LeaseEpoch() LeaseEpoch           { return LeaseEpoch{} }
 
 func (storeMember) LeasedKeys(context.Context) (iter.Seq[string], error) {
 	return func(func(string) bool) {}, nil
@@ -117,7 +118,7 @@ func (c client) serve(call memstore.Call) (err error) {
 
 // atNewHost returns a client of another member or proxy.
 func (c client) atNewHost() client {
-	c.module, _ = start(c.t, coord.Host{Store: c.store.Store})
+	c.module, _ = start(c.t, route.Host{Store: c.store.Store})
 	return c
 }
 
@@ -137,7 +138,7 @@ func (c client) as(key string, intercept func(memstore.Call) error) client {
 	return c
 }
 
-func start(t *testing.T, host coord.Host) (_ *Module, stop func()) {
+func start(t *testing.T, host route.Host) (_ *Module, stop func()) {
 	host.Logger = slog.New(slog.DiscardHandler)
 	m, done := NewModule(host), make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())

@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // Each job stays in the history of the store until that is compacted, which by default is never. A full store

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 const (
@@ -62,7 +62,7 @@ const headerStreak, headerPause = "Kvorum-Streak", "Kvorum-Pause-Ms"
 const streakBytesMax = 512
 
 // extendStreak adds a failed job to the streak of a request, if it has one, and sets the headers of the response.
-func extendStreak(r *coord.Request, name string, job int64) {
+func extendStreak(r *route.Request, name string, job int64) {
 	text := r.Header.Get(headerStreak)
 	if text == "" {
 		return

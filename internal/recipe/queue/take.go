@@ -12,9 +12,10 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // Take asks for a job. The zero value is valid.
@@ -44,7 +45,7 @@ type Claim struct {
 // belong to only one command. So the commands get the IDs ID#0, ID#1 and so on, and the first one that claims a job ends the take. A
 // repetition, at any host, first sends the same sequence without a worker. It gets the recorded outcomes, and thereby the claim whose
 // response was lost. Its first new command claims nothing, but ends an earlier attempt that is still waiting, which finds that record at
-// its next turn. The sequence must have no gap, so a step below format 11, which leaves no record, does not use up its ID.
+// its next claim. The sequence must have no gap, so a step below format 11, which leaves no record, does not use up its ID.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
 	q, arrived, step := m.queue(name), time.Now(), 0
 	for catchesUp := t.IsRepetition; catchesUp; {
@@ -60,15 +61,15 @@ func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Clai
 
 	worker := &queuepb.Worker{Ttl: int64(cmp.Or(t.TTL, TTLDefault)), Name: t.Worker}
 	for waits := true; ctx.Err() == nil; {
-		turn, endTurn := context.WithCancel(ctx)
+		reservation, endReservation := context.WithCancel(ctx)
 		if waits {
-			if hasTurn, err := q.awaitTurn(turn, c, arrived, t.Wait); !hasTurn {
-				endTurn()
+			if isReserved, err := q.awaitReservation(reservation, c, arrived, t.Wait); !isReserved {
+				endReservation()
 				return nil, err
 			}
 		}
 		claim, r, err := q.claim(ctx, c, stepID(t.ID, step), worker)
-		endTurn()
+		endReservation()
 		if r.GetRecorded() {
 			step++
 		}
@@ -130,7 +131,7 @@ func (q *queue) hasClaimed(ctx context.Context, s coord.Store, id string) (bool,
 // claim executes one command of a take, for at most one worker. The claim is nil if the response has none.
 func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ...*queuepb.Worker) (*Claim, *queuepb.ClaimResponse, error) {
 	if !q.module.life.Admit() {
-		return nil, nil, coord.ErrStopping
+		return nil, nil, route.ErrStopping
 	}
 	defer q.module.life.Done()
 

@@ -16,8 +16,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -158,12 +159,12 @@ func TestTake_ToleratesKeysThatWereWrittenByHand(t *testing.T) {
 
 func TestTake_EndsWhenTheHostStops(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
-		m, stop := start(t, coord.Host{Store: c.store.Store})
+		m, stop := start(t, route.Host{Store: c.store.Store})
 		time.AfterFunc(time.Second, stop)
-		if _, err := m.Take(t.Context(), c.caller, name, Take{Wait: time.Hour}); err != coord.ErrStopping {
+		if _, err := m.Take(t.Context(), c.caller, name, Take{Wait: time.Hour}); err != route.ErrStopping {
 			t.Errorf("the waiting worker: %v", err)
 		}
-		if _, _, err := m.Put(t.Context(), c.caller, name, Put{}.encode(), RequestID{}); c.member == nil && err != coord.ErrStopping {
+		if _, _, err := m.Put(t.Context(), c.caller, name, Put{}.encode(), RequestID{}); c.member == nil && err != route.ErrStopping {
 			t.Errorf("a later producer: %v", err)
 		}
 	})
@@ -182,7 +183,7 @@ func TestModule_DeliversTheResultsOfRunningWritesWhenItStops(t *testing.T) {
 				}
 				return err
 			})
-			host.module, stop = start(t, coord.Host{Store: c.store.Store})
+			host.module, stop = start(t, route.Host{Store: c.store.Store})
 			return host
 		}
 		stopsMeanwhile().put(Put{Attempts: 1})

@@ -10,31 +10,32 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queueplan"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
 // A waitingRoom holds the workers of a host until jobs are free for them.
 //
 // If each idle worker watched the queue, one job would wake thousands of them, and each would send a command. So the workers of a host
-// share one watch and one count, and only as many get a turn as jobs are free. A worker then claims its job itself, so that a slow one
-// delays no other.
+// share one watch and one count, and the room grants one reservation for each free job. A reservation exists only in this host's
+// memory, and names no particular job. The worker then claims a job itself, so that a slow one delays no other.
 type waitingRoom struct {
-	line   line[waiter, bool]
-	reader atomic.Pointer[string] // the last caller whose permission was checked
-	turns  atomic.Int64           // those that have not ended, and for which a job is reserved
-	missed atomic.Bool            // a turn has found no job, so the counts may be wrong
+	line     line[waiter, bool]
+	reader   atomic.Pointer[string] // the last caller whose permission was checked
+	reserved atomic.Int64           // the number of reservations that have not ended
+	missed   atomic.Bool            // a worker with a reservation has found no job, so the counts may be wrong
 
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
 
 type waiter struct{ arrived, deadline time.Time }
 
-// The result of a turnCall is whether the worker has a turn.
-type turnCall = call[waiter, bool]
+// The result of a waitCall is whether the worker has a reservation.
+type waitCall = call[waiter, bool]
 
-// awaitTurn waits until a job is probably free for a worker, for up to wait since its arrival. The turn ends with ctx.
-func (q *queue) awaitTurn(ctx context.Context, c Caller, arrived time.Time, wait time.Duration) (hasTurn bool, _ error) {
+// awaitReservation waits until a job is probably free for a worker, for up to wait since its arrival. The reservation ends with ctx.
+func (q *queue) awaitReservation(ctx context.Context, c Caller, arrived time.Time, wait time.Duration) (isReserved bool, _ error) {
 	// A round reads the queue with the credentials of its first worker, so the others could otherwise learn that it is empty.
 	if checked := q.waiting.reader.Load(); checked == nil || *checked != c.Key {
 		if err := q.checkReader(ctx, c.Store); err != nil {
@@ -51,29 +52,29 @@ func (q *queue) checkReader(ctx context.Context, s coord.Store) error {
 	return err
 }
 
-// turnRound gives as many workers a turn as jobs are free, and then waits for a change.
-func (q *queue) turnRound(untilWoken context.Context, workers []*turnCall) []*turnCall {
+// reserveRound grants as many reservations as jobs are free, and then waits for a change.
+func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []*waitCall {
 	room := &q.waiting
 	room.changes.forget()
-	began, reserved := time.Now(), room.turns.Load()
+	began, reserved := time.Now(), room.reserved.Load()
 	free, revision, err := q.countFree(workers[0].Store)
 	switch {
 	case q.module.life.Context().Err() != nil:
-		return failAll(workers, coord.ErrStopping)
+		return failAll(workers, route.ErrStopping)
 	case err != nil:
 		return failCaller(workers, err)
 	}
 
-	// A worker whose turn has found no job keeps its place.
-	slices.SortStableFunc(workers, func(a, b *turnCall) int { return a.request.arrived.Compare(b.request.arrived) })
-	var rest []*turnCall
+	// A worker whose reservation has found no job keeps its place.
+	slices.SortStableFunc(workers, func(a, b *waitCall) int { return a.request.arrived.Compare(b.request.arrived) })
+	var rest []*waitCall
 	for i, r := range workers {
 		isLate := !began.Before(r.request.deadline)
 		// A reserved job may already be claimed, and so be missing twice. That must not end a take.
 		switch {
 		case int64(i) < free-reserved, isLate && free > 0:
-			room.turns.Add(1)
-			context.AfterFunc(r.ctx, room.endTurn)
+			room.reserved.Add(1)
+			context.AfterFunc(r.ctx, room.endReservation)
 			r.finish(true)
 		case isLate:
 			r.finish(false)
@@ -82,7 +83,7 @@ func (q *queue) turnRound(untilWoken context.Context, workers []*turnCall) []*tu
 		}
 	}
 	if len(rest) > 0 {
-		next := slices.MinFunc(rest, func(a, b *turnCall) int { return a.request.deadline.Compare(b.request.deadline) })
+		next := slices.MinFunc(rest, func(a, b *waitCall) int { return a.request.deadline.Compare(b.request.deadline) })
 		waiting, cancel := context.WithDeadline(untilWoken, next.request.deadline)
 		defer cancel()
 		q.awaitChange(waiting, rest[0].Store, revision)
@@ -90,8 +91,8 @@ func (q *queue) turnRound(untilWoken context.Context, workers []*turnCall) []*tu
 	return rest
 }
 
-func (room *waitingRoom) endTurn() {
-	room.turns.Add(-1)
+func (room *waitingRoom) endReservation() {
+	room.reserved.Add(-1)
 	room.line.wake()
 }
 
@@ -119,7 +120,7 @@ func (q *queue) countFree(s coord.Store) (free, revision int64, err error) {
 		return free, revision, err
 	}
 
-	// Keys that were written by hand count as jobs too, and would cause turns forever.
+	// Keys that were written by hand count as jobs too, and would cause reservations forever.
 	found, err := newFinder(ctx, s, q.Keys).Find(1)
 	if len(found) == 0 {
 		q.waiting.missed.Store(true)

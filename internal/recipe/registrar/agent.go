@@ -278,9 +278,9 @@ func (a *Agent) beat(ctx context.Context) {
 	keeper := kv.Keeper{Store: a.conn.Store, Failed: func(err error) { logChange(unavailable, err) }}
 	defer keeper.Drop()
 	for ctx.Err() == nil {
-		store, endTurn := a.conn.Store, func() {}
+		store, releaseSlot := a.conn.Store, func() {}
 		if keeper.IsLost() && !a.isFailing() {
-			store, endTurn = store.WithoutTurns(), store.AwaitTurn(ctx)
+			store, releaseSlot = store.WithoutSlots(), store.AwaitSlot(ctx)
 		}
 		select {
 		case <-a.wake: // this heartbeat includes that change
@@ -295,7 +295,7 @@ func (a *Agent) beat(ctx context.Context) {
 		// to leave a hung member.
 		store = store.WithCallTimeout(store.BackgroundTimeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
 		result, err := services.Heartbeat(failover.Background(ctx), store, &r)
-		endTurn()
+		releaseSlot()
 		if ctx.Err() != nil {
 			return
 		}

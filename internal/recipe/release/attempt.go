@@ -8,6 +8,13 @@ import (
 
 // An attempt is what the record of a staged release tells a later rollout of the same changes (RO7). It is stored with
 // the first stage, so that it outlasts a publisher that is killed.
+//
+// A stage prefers healthy machines. If each rollout chose afresh, a pipeline that retries a bad change would therefore break another
+// machine each time, until none is left. So the record names the suspects: the machines that have tried the changes, and may have been
+// harmed by them. A repetition must select those first, and is rejected if it cannot (RetryError).
+//
+// That alone would block the changes whenever a suspect is shut down for an unrelated reason. So a suspect without a known failure is
+// excused, and may be replaced after it has left. This is allowed only once (Departed), since the changes may be why it has left.
 type attempt struct {
 	Changes  string   `json:"changes"`            // the hash of their pages
 	Machines []string `json:"machines,omitempty"` // the suspects; none once the release is promoted

@@ -11,11 +11,12 @@ type ownership int
 const (
 	notOwner     ownership = iota // another process has the report, or may take it back
 	owner                         // a recent heartbeat has shown that the process alone has it
-	lapsedOwner                   // its last heartbeat is so old that a twin may have taken the report
+	lapsedOwner                   // its last heartbeat is so old that another process with the same name may have taken the report
 	unknownOwner                  // the process has just started, and awaits the result of its first heartbeat
 )
 
-// A standing is what a process brings to the choice of its content. A Follower remembers it, and a poll carries it.
+// A standing has the facts about one process that state.decide needs. A Subscriber remembers them; for a poller, they are derived
+// from each poll.
 type standing struct {
 	machine   string
 	asOf      int64 // a revision at which its copy of the folder was current
@@ -30,7 +31,7 @@ type decision struct {
 	isNew bool   // it is a candidate for which the process has no result yet
 }
 
-// decide chooses the content for followers and polls alike. It returns false if the process must ask again later. It
+// decide chooses the content for subscribers and polls alike. It returns false if the process must ask again later. It
 // reads neither the store nor a clock.
 func (s state) decide(p standing) (decision, bool) {
 	if p.asOf < s.headRevision { // the copy may contain a part of a release (RO2)
@@ -43,11 +44,13 @@ func (s state) decide(p standing) (decision, bool) {
 	r := s.rollout
 	isNew := p.trial.Rollout != r.ID
 	switch {
-	case p.ownership == unknownOwner: // a guess could make a restart undo the candidate
+	case p.ownership == unknownOwner:
+		// The process may have restarted with the candidate installed. Returning the current release would undo that candidate.
 		return decision{}, false
 	case p.ownership == notOwner:
 		return current, true
-	case p.ownership == lapsedOwner && isNew: // it keeps a candidate that it has, which may have been promoted meanwhile
+	case p.ownership == lapsedOwner && isNew:
+		// The process takes no new candidate (RO5). But it keeps one that it already has, which may have been promoted meanwhile.
 		return current, true
 	case !isNew && p.trial.Error != "": // it undoes a failed candidate without waiting for the publisher
 		return current, true
@@ -55,7 +58,7 @@ func (s state) decide(p standing) (decision, bool) {
 	return decision{assignment{r.Release, r.ID, r.Round}, r.Changes, isNew}, true
 }
 
-// keeps reports whether a follower or poller keeps its data instead of applying the folder. hasHad asks the store's history
+// keeps reports whether a subscriber or poller keeps its data instead of applying the folder. hasHad asks the store's history
 // for that data, and is called only if the verdict depends on it.
 func keeps(gap lineage.Gap, hasHad func() (bool, error)) (bool, error) {
 	if gap.Decide() == lineage.Inquire {
@@ -70,7 +73,8 @@ func keeps(gap lineage.Gap, hasHad func() (bool, error)) (bool, error) {
 	return gap.Decide() != lineage.Apply, nil
 }
 
-// offer returns the assignment of a machine that nothing keeps from taking a candidate.
+// offer returns the assignment of a machine in the normal case: its copy is current, its process owns the report, and the candidate
+// has not failed there.
 func (s state) offer(machine string) assignment {
 	d, _ := s.decide(standing{machine: machine, asOf: s.headRevision, ownership: owner})
 	return d.assignment

@@ -66,7 +66,7 @@ type Handler struct {
 	// Both may be called concurrently.
 	Failed, Slow func(error)
 
-	HasPanicked func() bool // see Follower
+	HasPanicked func() bool // see Subscriber
 }
 
 const (
@@ -76,7 +76,7 @@ const (
 	healthExit = HealthInterval
 	slowApply  = services.DefaultTTL
 
-	// DefaultSettle is the usual value of Follower.Settle.
+	// DefaultSettle is the usual value of Subscriber.Settle.
 	DefaultSettle = 250 * time.Millisecond
 )
 
@@ -119,14 +119,14 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	if m.Name != "" {
 		t.Denied = func(err error) { h.Failed(needsGrant(err, grant.Read, Subject(f.Prefix))) }
 	}
-	follower := Follower{
+	subscriber := Subscriber{
 		Targets: []*Target{t}, Machine: m.Name, Tags: m.Tags, Settle: DefaultSettle, Failed: p.failed, Reported: p.reported,
 		HasPanicked: h.HasPanicked, MayRead: f.MayRead,
 	}
-	if err := follower.Prepare(); err != nil {
+	if err := subscriber.Prepare(); err != nil {
 		return err
 	}
-	return follower.Run(ctx, f.Store, f.Timeout)
+	return subscriber.Run(ctx, f.Store, f.Timeout)
 }
 
 // A program is the target behind a Handler.
@@ -137,7 +137,7 @@ type program struct {
 	checking chan struct{} // capacity 1: holds a value while Health runs
 	running  sync.WaitGroup
 
-	// Owned by the follower's goroutine.
+	// Owned by the subscriber's goroutine.
 	applied map[string][]byte // what Apply has last accepted; nil after a rejection
 	hasKeys bool              // the program has content that an empty folder would erase
 }

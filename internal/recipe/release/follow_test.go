@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // run follows the folder until the test ends, and returns the function that shows the last content.
@@ -166,7 +166,7 @@ func TestFollow_ReturnsFromACandidateToTheKeysOfAnEarlierProcess(t *testing.T) {
 func TestPolls_ExchangeVersionsWithEarlierMembers(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.store.Write(kv.Put("/c/a", nil, 0))
-		polls, p := NewPolls(coord.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}}
+		polls, p := NewPolls(route.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}}
 		r, err := polls.Do(t.Context(), f.Folder, p)
 		must(t, err)
 		version := r.Version

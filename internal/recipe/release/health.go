@@ -24,7 +24,7 @@ const (
 var errSuperseded = errors.New("the configuration has changed again")
 
 // checkHealth calls Health, and repeats a failed call if the target has a grace. ctx ends when a candidate is withdrawn.
-func (f *Follower) checkHealth(ctx context.Context, t *Target, s *Snapshot) error {
+func (f *Subscriber) checkHealth(ctx context.Context, t *Target, s *Snapshot) error {
 	grace := t.HealthGrace
 	if s.IsCandidate() && t.hasPassed {
 		// The reload is over, so a failure is evidence. A service that crashes may be back before the next call.
@@ -43,12 +43,12 @@ func (f *Follower) checkHealth(ctx context.Context, t *Target, s *Snapshot) erro
 }
 
 // isSuperseded reports whether newer content waits for the attempt of a snapshot.
-func (f *Follower) isSuperseded(t *Target, s *Snapshot) bool {
+func (f *Subscriber) isSuperseded(t *Target, s *Snapshot) bool {
 	return f.source.hasNewer(s) || (t.participant != nil && t.participant.offersOther(s.Release))
 }
 
 // callHealth calls Health once, until its timeout, or else until newer content waits for it.
-func (f *Follower) callHealth(ctx context.Context, t *Target, s *Snapshot) error {
+func (f *Subscriber) callHealth(ctx context.Context, t *Target, s *Snapshot) error {
 	if t.HealthTimeout > 0 {
 		ctx, cancel := context.WithTimeoutCause(ctx, t.HealthTimeout, fmt.Errorf("timed out after %v", t.HealthTimeout))
 		defer cancel()

@@ -11,6 +11,14 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
+// A store that has lost its data looks like one in which the folder was deleted, and only in the second case may a machine discard its
+// configuration (see lineage.Gap). A Subscriber can tell the two apart because it remembers its keys, and the store from which it has
+// read them. For a poller, the server knows only the version of the last response: a revision, a number of keys, a release and a digest.
+//
+// So if the folder seems to be missing, the server counts its keys at that revision. If the store had as many keys then as the poller
+// has, it is taken for the same store, and the deletion is real. If it had another number, or has not reached that revision, it has lost
+// the folder. The poll then fails with status 409, and the poller keeps its content.
+
 // hasLost reports whether the store has lost the folder that a poller has, as when the cluster was replaced by an empty one. The
 // poller must then keep its content. v describes that content; folder and h describe what the store has now.
 func (f Folder) hasLost(ctx context.Context, v version, folder polledRange, h head) (bool, error) {
@@ -52,8 +60,8 @@ func (f Folder) CheckEmpty(ctx context.Context, since int64, hadKeys bool) error
 	return err
 }
 
-// hasHad reports whether the number of the folder's keys at a revision fits a copy. After a compaction that is no longer known,
-// and it returns assumed: the revision of an idle poller is often older than the history.
+// hasHad reports whether the number of keys that the folder had at a revision satisfies fits. If that revision has been compacted, it
+// returns assumed. That case is common, because the revision of an idle poller is often older than the store's history.
 func (f Folder) hasHad(ctx context.Context, revision int64, assumed bool, fits func(keys int64) bool) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()

@@ -22,10 +22,10 @@ import (
 // listNames is the average length of a name list. A stage with fewer machines has no lists.
 const listNames = 256
 
-// canariesMax is the largest stage whose machines report at once, instead of taking turns.
+// canariesMax is the largest stage whose machines report at once, without admission slots.
 const canariesMax = 200
 
-// isLarge reports whether the machines of the current stage take turns.
+// isLarge reports whether the machines of the current stage wait for admission slots.
 func (r *rollout) isLarge() bool {
 	if len(r.Machines) > knob.Apply(knob.StageCanaries, canariesMax) {
 		knob.StageCanaries.Reach()

@@ -108,8 +108,8 @@ func TestStoredNameLists_RemainReadable(t *testing.T) {
 	})
 }
 
-func TestRollout_WaitsWhileTheMachinesOfALargeStageTakeTurns(t *testing.T) {
-	const size, turn = 210, time.Second
+func TestRollout_WaitsWhileTheMachinesOfALargeStageWaitForSlots(t *testing.T) {
+	const size, step = 210, time.Second
 	for name, hung := range map[string]int{"all confirm": -1, "one hangs": 7} {
 		t.Run(name, func(t *testing.T) {
 			withFolder(t, func(t *testing.T, f fixture) {
@@ -121,7 +121,7 @@ func TestRollout_WaitsWhileTheMachinesOfALargeStageTakeTurns(t *testing.T) {
 						if c.Candidate && i == hung {
 							<-ctx.Done()
 						} else if c.Candidate {
-							pause.For(ctx, time.Duration(i/30)*turn)
+							pause.For(ctx, time.Duration(i/30)*step)
 						}
 						return nil
 					}
@@ -130,7 +130,7 @@ func TestRollout_WaitsWhileTheMachinesOfALargeStageTakeTurns(t *testing.T) {
 				time.Sleep(time.Second)
 
 				p := f.propose("a=2", "100%:0s")
-				p.Limit = 2 * turn
+				p.Limit = 2 * step
 				_, err := f.Publish(t.Context(), p)
 				if hung < 0 {
 					must(t, err)

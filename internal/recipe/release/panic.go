@@ -28,18 +28,18 @@ func (r *reporter) during(ctx context.Context, store coord.Store, timeout time.D
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
 		if hasPanicked {
-			r.reportPanic(ctx, store.WithoutTurns())
+			r.reportPanic(ctx, store.WithoutSlots())
 		} else {
 			r.withdraw(ctx, store)
 		}
 	}()
 	err := follow()
-	hasPanicked = r.follower.HasPanicked != nil && r.follower.HasPanicked()
+	hasPanicked = r.subscriber.HasPanicked != nil && r.subscriber.HasPanicked()
 	return err
 }
 
 // reportPanic replaces the withdrawal of the reports, which a rollout would take for an orderly stop. Just leaving them would
-// not do either: a tolerance covers a machine that falls silent. Both the follower and run must have ended.
+// not do either: a tolerance covers a machine that falls silent. Both the subscriber and run must have ended.
 func (r *reporter) reportPanic(ctx context.Context, store coord.Store) {
 	for i, report := range r.current() {
 		if len(report.Prefixes) == 0 {
@@ -47,7 +47,7 @@ func (r *reporter) reportPanic(ctx context.Context, store coord.Store) {
 		}
 		// Only a report without an error of its own is listed as silent.
 		report.Error, report.Broken, report.Trying = "", false, false
-		if last := r.follower.Targets[i].last; last.IsCandidate() {
+		if last := r.subscriber.Targets[i].last; last.IsCandidate() {
 			report.Trial = last.trial(errPanicked, true)
 		}
 		for failover.Transient(r.senders[report.Target].Send(ctx, store, report)) && pause.For(ctx, outagePause) {

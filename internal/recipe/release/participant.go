@@ -81,13 +81,13 @@ func (s Selection) layOver(keys map[string][]byte, prefix string, wanted func(ke
 // ErrStale means that a copy of the folder is too old to be used. It may contain a part of a release.
 var ErrStale = errors.New("the copy of the folder is older than its current release")
 
-// A title is what the last heartbeat of a report has shown about its owner.
+// A title records whether this process owned its report at the last heartbeat, and when that heartbeat was sent (RO5).
 type title struct {
 	sent    time.Time // zero before the first one
 	isOwner bool
 }
 
-// ownership returns what the title is worth now, for a process that has started at some time.
+// ownership returns the present ownership of a process that has started at some time. A title lapses after the report's TTL.
 func (t title) ownership(started time.Time) ownership {
 	switch {
 	case t.sent.IsZero() && time.Since(started) < machines.Interval:
@@ -108,8 +108,8 @@ type Participant struct {
 	machine string
 	created time.Time
 
-	waitsForTurn atomic.Bool  // deferListings has not yet let the machine read its name list
-	turn         atomic.Value // a func() that ends the turn for that read; see endTurn
+	waitsForSlot atomic.Bool  // deferListings has not yet let the machine read its name list
+	slot         atomic.Value // a func() that releases the admission slot for that read; see releaseSlot
 
 	// Owned by the caller of Select and Record.
 	hasSelected bool
@@ -165,7 +165,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 		s.listing = p.set(s, u.Reset, false).listing
 		before.listing = s.listing
 		if !u.Reset && s.rollout != before.rollout && s.needsListing(p.machine) {
-			p.waitsForTurn.Store(true)
+			p.waitsForSlot.Store(true)
 			wake.Up(unlisted)
 		}
 		if u.Reset || s.offer(p.machine) != before.offer(p.machine) || s.headRevision != before.headRevision {
@@ -194,24 +194,24 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	}
 }
 
-// deferListings takes a turn after each value on due, and calls changed, until ctx ends. If all machines of a large stage
-// read their name lists and the candidate at once, they would delay the heartbeats.
+// deferListings acquires an admission slot after each value on due, and then calls changed, until ctx ends. Select releases the slot.
+// If all machines of a large stage read their name lists and the candidate at once, they would delay the heartbeats.
 func (p *Participant) deferListings(ctx context.Context, due <-chan struct{}, changed func()) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-due:
-			p.endTurn(p.folder.Store.AwaitTurn(ctx))
-			p.waitsForTurn.Store(false)
+			p.releaseSlot(p.folder.Store.AwaitSlot(ctx))
+			p.waitsForSlot.Store(false)
 			changed()
 		}
 	}
 }
 
-// endTurn ends the current turn, if any. next ends the one that replaces it, and may be nil.
-func (p *Participant) endTurn(next func()) {
-	if end, _ := p.turn.Swap(next).(func()); end != nil {
+// releaseSlot releases the current admission slot, if any. next releases the one that replaces it, and may be nil.
+func (p *Participant) releaseSlot(next func()) {
+	if end, _ := p.slot.Swap(next).(func()); end != nil {
 		end()
 	}
 }
@@ -322,7 +322,7 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 	// All machines of a stage make these reads. If each took a slow response for a failed member, they would overload the others.
 	ctx, folder := failover.Background(ctx), p.folder
 	folder.Timeout = folder.Store.BackgroundTimeout(folder.Timeout)
-	defer p.endTurn(nil)
+	defer p.releaseSlot(nil)
 
 	s, denied := p.get()
 	if s.lineageID.Differs(lineageID) {
@@ -338,8 +338,8 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 		}
 		s.listing = p.set(s, isDenial(err), isDenial(err)).listing
 	}
-	// A change of the folder reaches all machines at once. Those that wait for their turn apply it as unselected machines.
-	if s.needsListing(p.machine) && !p.waitsForTurn.Load() {
+	// A change of the folder reaches all machines at once. Those that wait for a slot apply it as unselected machines.
+	if s.needsListing(p.machine) && !p.waitsForSlot.Load() {
 		l, err := folder.readListing(ctx, s.rollout, p.machine)
 		if err != nil {
 			return Selection{}, err

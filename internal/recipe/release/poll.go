@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
@@ -44,13 +45,16 @@ type Response struct {
 	Group     string // the token for Poll.Sibling; empty unless the process has had siblings
 }
 
-// A version describes a response, so that the server need not remember it.
+// A version describes a response. The poller returns it with its next poll, so that the server need not remember what it has sent.
 type version struct {
 	assignment
-	revision, keys int64 // of the folder; those of the earlier store while a candidate lies over a lost folder
 
-	// digest identifies the keys and values, because a restored store reuses revisions. Earlier members accept only
-	// five fields, so it takes the place of the round, which only a candidate has. It is 0 if it is unknown.
+	// The folder's revision and number of keys. While a machine tries a candidate at a store that has lost the folder, they remain
+	// those of the earlier store, so that the loss is still detected after the rollout (lostpoll.go).
+	revision, keys int64
+
+	// digest identifies the keys and values, because a restored store reuses revisions. It is 0 if it is unknown. Earlier members
+	// accept only versions with five fields, so the last field has the round for a candidate, and the digest otherwise.
 	digest int
 }
 
@@ -76,7 +80,7 @@ func parseVersion(text string) (v version, err error) {
 
 // Polls serves the long polls of machines. Those of one folder share their watches.
 //
-// Like a Follower, it chooses content with state.decide. What a Follower remembers between attempts travels in the version
+// Like a Subscriber, it chooses content with state.decide. What a Subscriber remembers between attempts travels in the version
 // instead, because any member may receive the next poll.
 type Polls struct {
 	ranges   *view.Polls[polledRange]
@@ -107,7 +111,7 @@ func newPolledRange(_ string, kvs []*mvccpb.KeyValue) polledRange {
 }
 
 // NewPolls returns the Polls of a host. bytesMax limits the keys and values of a folder, and those of a candidate.
-func NewPolls(host coord.Host, bytesMax int64) *Polls {
+func NewPolls(host route.Host, bytesMax int64) *Polls {
 	return &Polls{
 		ranges: view.NewPolls(host, bytesMax, newPolledRange), changes: view.NewResults[map[string][]byte](), bytesMax: bytesMax,
 		created: time.Now(),
@@ -115,6 +119,10 @@ func NewPolls(host coord.Host, bytesMax int64) *Polls {
 }
 
 // Do stores the machine's report, and renews it until its content may differ from p.Version, or for p.Wait.
+//
+// Each pass of its loop reads the folder, and the state at the same revision, so that it never combines a part of one release with
+// another (RO2). It chooses the content and sends the report, which shows whether this process may take a candidate (RO5). If the
+// poller already has that content, it waits for a change and starts over.
 func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (_ Response, err error) {
 	last, err := parseVersion(p.Version)
 	if err != nil {
@@ -158,7 +166,8 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (_ Response, err erro
 		} else if err != nil {
 			return Response{}, err
 		}
-		// A poller without a process may apply keys by starting again, so its first poll must have the candidate too.
+		// A poller that does not identify its process may apply keys by restarting. So the first poll after its restart must
+		// return the candidate too, although it does not own the report yet.
 		if !isOwner && p.Process != "" {
 			process.ownership = notOwner
 			d, _ = s.decide(process)
@@ -236,7 +245,7 @@ func (f Folder) reportingAt(s state, folder polledRange, machine string, isLost 
 	}}
 }
 
-// standing assumes that the process owns its report, which is known only once that is sent.
+// standing returns the standing of a poller. It assumes that the process owns its report; Polls.Do corrects that after sending the report.
 //
 // It omits the error of the trial. The version of the current release could not carry that error, so a poller that undid
 // a failed candidate would receive it again. It waits for the publisher to withdraw the candidate instead.
@@ -358,7 +367,8 @@ func (ps *Polls) await(
 func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Report, isLast bool) (isOwner bool, err error) {
 	store := f.Store.WithCallTimeout(min(f.Timeout, machines.Interval))
 	err = sender.Send(ctx, store, r)
-	// Neither a twin nor a full quota may withhold the configuration. A rollout fails for lack of the report.
+	// The machine must get its configuration even if another process uses its name, or a quota is full. Only a rollout needs the
+	// report, and fails without it.
 	if !services.InUse(err) && !coord.Is(err, rpctypes.ErrNoSpace) {
 		if err := forRollouts(err, sender.OnlyShared()); err != nil {
 			return false, err

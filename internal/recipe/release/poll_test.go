@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 func TestPolls_DoNotRenewAWithdrawnReport(t *testing.T) {
@@ -14,7 +14,7 @@ func TestPolls_DoNotRenewAWithdrawnReport(t *testing.T) {
 	}{{"old", "", 0}, {"", "", 0}, {"old", "release", 0}, {"old", "restart", 1}} {
 		withFolder(t, func(t *testing.T, f fixture) {
 			f.publish("a=1")
-			polls, m := NewPolls(coord.Host{}, 1<<20), Machine{Name: "m"}
+			polls, m := NewPolls(route.Host{}, 1<<20), Machine{Name: "m"}
 			first, err := polls.Do(t.Context(), f.Folder, Poll{Machine: m, Process: c.process})
 			must(t, err)
 			pending := make(chan error, 1)

@@ -38,6 +38,10 @@ const (
 )
 
 // awaitRecovery waits until the selected targets have left a withdrawn candidate, and returns the result of each (RO8).
+//
+// A report without an error does not prove a recovery: it may date from before the candidate, at a machine that now hangs in it. So a
+// machine that is slow to apply a candidate first reports that it is trying, and a target that has never mentioned the candidate counts
+// as recovered only after recoveryMin.
 func (f Folder) awaitRecovery(ctx context.Context, rollout int64, p Progress) (all []Recovery) {
 	var wg sync.WaitGroup
 	defer wg.Wait()

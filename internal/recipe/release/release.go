@@ -9,6 +9,15 @@
 //	state/rollout  the candidate's changes and the selected machines, on the publisher's lease
 //	names/STAGE/N  a part of the selected machines of a large stage, on that lease (namelists.go)
 //
+// # Terms
+//
+//   - The publisher is the process that makes a release. Its changes are a candidate while they pass through the stages of a rollout.
+//     It then promotes the candidate, by writing the folder, or withdraws it. Drift is what was edited outside any release.
+//   - A machine is a name under which a program receives configuration, and a target is one thing that it configures, such as a
+//     directory. Each target has a report: a key on a lease, which says what the target has applied (package machines).
+//   - A Go program or the command sync runs a Subscriber, which watches the folder and keeps a copy of it. A poller instead sends long
+//     polls over HTTP, and the server makes the same decisions on its behalf (poll.go).
+//
 // # The rollout protocol
 //
 // The simple design writes the folder, waits, and writes the old values back if a machine complains. But every machine

@@ -22,20 +22,20 @@ const outagePause = 250 * time.Millisecond
 
 // A reporter keeps one report for each target in the store. A failure to report never delays a target.
 type reporter struct {
-	follower *Follower
-	wake     chan struct{} // capacity 1
+	subscriber *Subscriber
+	wake       chan struct{} // capacity 1
 
 	// Owned by run.
-	senders map[string]*machines.Sender // by target
-	keeper  kv.Keeper
-	endTurn func() // ends the turn for the next call of send; nil without one
+	senders     map[string]*machines.Sender // by target
+	keeper      kv.Keeper
+	releaseSlot func() // releases the admission slot for the next call of send; nil without one
 
 	mu      sync.Mutex
 	reports []machines.Report // by target
 }
 
-func newReporter(f *Follower) (*reporter, error) {
-	r := &reporter{follower: f, wake: make(chan struct{}, 1), senders: map[string]*machines.Sender{}}
+func newReporter(f *Subscriber) (*reporter, error) {
+	r := &reporter{subscriber: f, wake: make(chan struct{}, 1), senders: map[string]*machines.Sender{}}
 	for _, t := range f.Targets {
 		report := machines.Report{Machine: f.Machine, Target: t.Name, Prefixes: t.Prefixes, Tags: f.Tags, ReadsLists: true}
 		if err := report.Check(); err != nil {
@@ -102,9 +102,9 @@ func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Dura
 	r.keeper.Store = store
 	defer r.keeper.Drop()
 	var confirmed time.Time // of the last renewal; zero unless only the reports have changed since the last attempt
-	r.endTurn = store.AwaitTurn(ctx)
+	r.releaseSlot = store.AwaitSlot(ctx)
 	for ctx.Err() == nil {
-		if r.keeper.IsLost() && r.endTurn == nil {
+		if r.keeper.IsLost() && r.releaseSlot == nil {
 			wake.Up(r.wake)
 			r.awaitChange(ctx, store, nil) // no report is stored
 		}
@@ -131,9 +131,9 @@ func (r *reporter) send(
 	ctx context.Context, store coord.Store, timeout time.Duration, reports []machines.Report, confirmed time.Time,
 ) (held heartbeat.Holding, again time.Duration) {
 	held = heartbeat.Holding{Period: machines.Interval, Renewed: time.Now()}
-	if r.endTurn != nil {
-		defer r.endTurn()
-		store, r.endTurn = store.WithoutTurns(), nil
+	if r.releaseSlot != nil {
+		defer r.releaseSlot()
+		store, r.releaseSlot = store.WithoutSlots(), nil
 	}
 	write := (*machines.Sender).Send
 	if r.keeper.IsCarried() && !confirmed.IsZero() {
@@ -150,14 +150,14 @@ func (r *reporter) send(
 			return held, outagePause + store.Budget.Spend(machines.Interval)
 		}
 		if err == nil || services.InUse(err) {
-			r.setTitle(r.follower.Targets[i], held.Renewed)
+			r.setTitle(r.subscriber.Targets[i], held.Renewed)
 		}
 		if err != nil {
 			r.keeper.Drop()
 			again = machines.Interval
 		}
 		held.Parts = append(held.Parts, sender.Holdings()...)
-		r.follower.Reported(report, err, sender.OnlyShared())
+		r.subscriber.Reported(report, err, sender.OnlyShared())
 	}
 	return held, again
 }
@@ -174,7 +174,7 @@ func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.H
 		cancel()
 	})
 	r.keeper.Keep(ctx, held, nil, func(result heartbeat.Result) bool {
-		for _, t := range r.follower.Targets {
+		for _, t := range r.subscriber.Targets {
 			if len(t.Prefixes) > 0 && !r.senders[t.Name].IsCurrent(result.Authentication) {
 				return false
 			}
@@ -203,13 +203,13 @@ func (r *reporter) awaitChange(ctx context.Context, store coord.Store, stored []
 		}
 		switch reports := r.current(); {
 		case reflect.DeepEqual(reports, stored): // as after each health check of a candidate
-		case slices.ContainsFunc(reports, machines.Report.HasFailed), slices.ContainsFunc(r.follower.Targets, isCanary):
+		case slices.ContainsFunc(reports, machines.Report.HasFailed), slices.ContainsFunc(r.subscriber.Targets, isCanary):
 			return
 		case !isDeferred:
 			// All machines receive a change at once. If they reported at once too, they would delay its delivery.
 			isDeferred = true
 			deferring.Go(func() {
-				r.endTurn = store.AwaitTurn(ctx)
+				r.releaseSlot = store.AwaitSlot(ctx)
 				due()
 			})
 		}
@@ -221,6 +221,6 @@ func isCanary(t *Target) bool { return t.participant != nil && t.participant.isC
 // setTitle records who has owned the report of a target when a heartbeat was sent.
 func (r *reporter) setTitle(t *Target, sent time.Time) {
 	if t.participant != nil && t.participant.setTitle(title{sent, r.senders[t.Name].IsOwner()}) {
-		r.follower.Touch(t, 0)
+		r.subscriber.Touch(t, 0)
 	}
 }

@@ -13,10 +13,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -309,7 +309,7 @@ func TestPublish_SurvivesAFaultAtEachWrite(t *testing.T) {
 func TestPolls_TakePartInARollout(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.publish("a=1")
-		polls, p := NewPolls(coord.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}, Wait: time.Minute}
+		polls, p := NewPolls(route.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}, Wait: time.Minute}
 		poll := func(failure, want string, candidate bool) {
 			t.Helper()
 			p.Error = failure
@@ -346,7 +346,7 @@ func TestPolls_SucceedOnASlowNetwork(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			return c.Execute()
 		})
-		c, err := NewPolls(coord.Host{}, 1<<20).Do(t.Context(), f.Folder, Poll{Machine: Machine{Name: "m"}})
+		c, err := NewPolls(route.Host{}, 1<<20).Do(t.Context(), f.Folder, Poll{Machine: Machine{Name: "m"}})
 		must(t, err)
 		equal(t, show(c.Keys), "a=1")
 	})
@@ -385,7 +385,7 @@ func TestPolls_CostLittleWhileTheyAreIdle(t *testing.T) {
 
 // poller returns a function that sends one poll of the machine m, and returns the content. It updates the version of p.
 func (f fixture) poller(p *Poll) func() string {
-	polls := NewPolls(coord.Host{}, 1<<20)
+	polls := NewPolls(route.Host{}, 1<<20)
 	p.Machine.Name = "m"
 	return func() string {
 		c, err := polls.Do(f.t.Context(), f.Folder, *p)

@@ -33,13 +33,18 @@ type Snapshot struct {
 	timeout       time.Duration
 }
 
-// held is what a target has apart from a candidate.
+// held is the last content, other than a candidate, that a target has applied successfully, and what is known about its origin.
+//
+// Normally a target needs no such memory: it applies each snapshot, and undoes a candidate by applying the folder again. That fails
+// once the store has lost the folder, because the snapshot is then empty or incomplete. So each snapshot is compared with the held
+// content, and lineage.Gap decides whether the missing keys were deleted or lost. If they were lost, the target keeps what it has, and
+// a withdrawn candidate is undone with the held keys.
 type held struct {
 	keys      map[string][]byte // nil if there are none, or if they are unknown
 	lineageID lineage.ID        // of the store that had them
 	outline   Outline           // of what is installed, even if that is not healthy
 	source    lineage.Source
-	displaced bool // a candidate was tried since
+	displaced bool // a candidate has been tried since, so the keys may no longer be installed
 }
 
 // receive sets the source of a snapshot.
@@ -55,7 +60,8 @@ func (h *held) receive(s *Snapshot) (restored bool) {
 		h.source = cmp.Or(h.source, lineage.SourceOf(h.outline.Lineage, s.Lineage))
 	}
 	h.compare(s)
-	// A candidate does not show that the folder has keys. But a target that knows no earlier ones has only the folder to go back to.
+	// Once the store has the folder, it counts as the source of the target's data. A candidate does not prove that, because its own
+	// changes may be the only keys. The exception is a target that knows no earlier content, and so has nothing else to return to.
 	knowsNothing := h.source == lineage.UnknownSource && h.keys == nil && h.outline.IsZero()
 	if !s.isMissing && (!s.IsCandidate() || knowsNothing) {
 		h.source = lineage.SameSource
@@ -70,7 +76,7 @@ func (h *held) receive(s *Snapshot) (restored bool) {
 	return restored
 }
 
-// compare sets the outline of a snapshot, and what it lacks.
+// compare sets the outline of a snapshot, and determines which of the held keys it lacks.
 func (h *held) compare(s *Snapshot) {
 	overlap := lineage.Overlap{Stored: len(s.Keys), HasRelease: s.hasRelease()}
 	if !s.IsCandidate() {

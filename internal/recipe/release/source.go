@@ -22,15 +22,15 @@ import (
 // stalePause is how long a target waits before it replaces a snapshot that it could not use.
 const stalePause = 100 * time.Millisecond
 
-// delayMax limits how much longer than Follower.Settle a target waits for keys that keep changing.
+// delayMax limits how much longer than Subscriber.Settle a target waits for keys that keep changing.
 const delayMax = 5 * time.Second
 
 // outageMin is how long a view must have been out of date for the wait of delayMax to start again. Shorter gaps do
 // not restart it, or a watch that keeps breaking could delay a target forever.
 const outageMin = 3 * time.Second
 
-// stallMin is the duration of a confirmation that suggests an election. Writers were then held up too, so the keys
-// must settle once more.
+// If the store takes longer than stallMin to confirm that a view is current, it was probably electing a leader. The writers of the
+// keys were then delayed too, so their silence does not show that they have finished, and the keys must settle once more.
 const stallMin = 100 * time.Millisecond
 
 // A source holds the keys of all targets, and decides when a target is due. It follows the store while callbacks run.
@@ -38,18 +38,18 @@ const stallMin = 100 * time.Millisecond
 // Each prefix has its own view, and these advance independently. A target with several prefixes therefore waits until
 // all its views have reached the last change of any of them, so that it never sees half of a transaction.
 //
-// After a large transaction, or after any if Follower.AlwaysSettle is set, a target waits for its keys to settle. A
+// After a large transaction, or after any if Subscriber.AlwaysSettle is set, a target waits for its keys to settle. A
 // silent watch does not prove that they have: it may be broken or behind. So such a target also waits until the store
 // has confirmed that its views were current when the target became due.
 type source struct {
 	// Immutable after newSource.
-	options *Follower
+	options *Subscriber
 	wake    chan struct{} // capacity 1: a target may have become due
 
 	mu      sync.Mutex // protects all below
 	views   []*prefixView
 	readers map[*Target]*reader
-	outage  bool // a view has failed, and Follower.Recovered is due
+	outage  bool // a view has failed, and Subscriber.Recovered is due
 }
 
 type prefixView struct {
@@ -62,7 +62,7 @@ type prefixView struct {
 	probe     chan struct{} // capacity 1: requests a later time for current
 }
 
-// A reader is what one target has not yet taken from the source.
+// A reader records for one target what has changed since its last snapshot, and when the next one is due.
 type reader struct {
 	inputs     []input
 	reset      bool
@@ -88,7 +88,7 @@ func Outermost(prefixes []string) (outer []string) {
 	return outer
 }
 
-func newSource(f *Follower) *source {
+func newSource(f *Subscriber) *source {
 	s := &source{options: f, wake: make(chan struct{}, 1), readers: map[*Target]*reader{}}
 	var all []string
 	for _, t := range f.Targets {
@@ -142,7 +142,7 @@ func (s *source) confirm(v *prefixView, asOf time.Time) {
 	s.wakeIfPending()
 }
 
-// wakeIfPending wakes the follower if any target has something to take. s.mu is held.
+// wakeIfPending wakes the subscriber if any target has something to take. s.mu is held.
 func (s *source) wakeIfPending() {
 	for _, r := range s.readers {
 		if !r.since.IsZero() {

@@ -15,7 +15,7 @@ import (
 func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := &Target{Prefixes: []string{"/"}}
-		s := newSource(&Follower{Targets: []*Target{target}, Settle: time.Second, AlwaysSettle: true})
+		s := newSource(&Subscriber{Targets: []*Target{target}, Settle: time.Second, AlwaysSettle: true})
 		v := s.views[0]
 		receive := func(revision int64, value string, reset bool) {
 			u := view.ResetTo([]*mvccpb.KeyValue{{Key: []byte("/k"), Value: []byte(value)}}, revision)
@@ -72,7 +72,7 @@ func TestSource_SettlesByDefaultOnlyAfterLargeTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := &Target{Prefixes: []string{"/"}}
 		const gatherTime = 100 * time.Millisecond
-		s := newSource(&Follower{Targets: []*Target{target}, Settle: time.Second, Gather: gatherTime})
+		s := newSource(&Subscriber{Targets: []*Target{target}, Settle: time.Second, Gather: gatherTime})
 		v := s.views[0]
 		s.apply(v, view.ResetTo(nil, 1))
 		s.take(target)

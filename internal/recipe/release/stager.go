@@ -126,7 +126,7 @@ func (s *stager) watchEdits(ctx context.Context) error {
 		}
 		return nil
 	}
-	return view.Follow(ctx, s.folder.Store.WithoutTurns(), o)
+	return view.Follow(ctx, s.folder.Store.WithoutSlots(), o)
 }
 
 func (s *stager) runStage(ctx context.Context, stage Stage) error {
@@ -222,7 +222,7 @@ func (s *stager) confirm(ctx context.Context) error {
 }
 
 // awaitRound waits until all selected machines have confirmed the round, or the limit has passed. The machines of a large stage
-// take turns, for as long as the members need. So there, the limit counts from the latest confirmation.
+// wait for admission slots, for as long as the members need. So there, the limit counts from the latest confirmation.
 //
 // Each round is sent to the whole fleet, even if one canary confirms it at once. Several in a row would delay all heartbeats
 // until the machines search for another member. So a round lasts until the members have had time to deliver it.

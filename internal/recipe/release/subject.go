@@ -20,9 +20,13 @@ const restartMax = services.DefaultTTL
 
 // A subject is a selected target, with what the publisher has seen of its processes (RO6).
 //
+// The publisher recognizes a new process by the writer of the report. An orderly stop deletes the report, so the successor creates it
+// again, with a new creation revision. After a crash, the successor overwrites the report, which keeps its creation revision. One
+// orderly restart in a stage repeats the observation, and a second one fails the stage.
+//
 // A crash normally fails the stage. But a report outlives its process for some seconds, so a process that has said nothing
-// about the candidate may have died before the rollout, or else at the first touch of the candidate. The publisher cannot
-// tell which, so it repeats the experiment once: the successor must first run without the candidate, and then take it.
+// about the candidate may have died before the rollout, or else as soon as it received the candidate. The publisher cannot
+// tell which, so it allows one more try: the successor must first run without the candidate, and then take it.
 //
 // A poller that does not name its process never announces a stop, and may apply keys by starting again. So its restart is
 // no evidence of a crash, and counts as an orderly one. A crash loop still fails, by its second restart.

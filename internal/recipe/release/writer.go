@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/pages"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -200,23 +201,26 @@ func (w *writer) write(
 	}
 }
 
-// revisions returns the modification revisions of the keys with a prefix.
+// revisions returns the modification revisions of the keys with a prefix. It does not read them all at one revision of the store.
 func (w *writer) revisions(ctx context.Context, prefix string) (map[string]int64, error) {
 	all := map[string]int64{}
 	request := kv.Prefix(prefix)
 	request.KeysOnly, request.Limit = true, 10_000
-	err := w.retry(ctx, func() error {
-		for {
-			limited, cancel := context.WithTimeout(ctx, w.folder.Timeout)
-			page, err := w.folder.Store.KV.Range(limited, request)
-			cancel()
-			for _, pair := range page.GetKvs() {
-				all[string(pair.Key)], request.Key = pair.ModRevision, slices.Concat(pair.Key, []byte{0})
-			}
-			if !page.GetMore() {
+	read := func(r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, w.folder.Timeout)
+		defer cancel()
+		return w.folder.Store.KV.Range(ctx, r)
+	}
+	err := w.retry(ctx, func() error { // a retry continues with the page that has failed
+		for page, err := range pages.Unpinned(request, read) {
+			if err != nil {
 				return err
 			}
+			for _, pair := range page.Kvs {
+				all[string(pair.Key)] = pair.ModRevision
+			}
 		}
+		return nil
 	})
 	return all, err
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // policyInterval is how soon a change of permissions applies to the catalog.
@@ -116,7 +117,7 @@ func (p *permits) forget(key permitKey) {
 
 // mayRead returns nil if the caller may read a service, or all if name is empty. The store decides; while it is
 // unavailable, its last decision for the same credentials holds.
-func (m *Module) mayRead(r *coord.Request, name string) error {
+func (m *Module) mayRead(r *route.Request, name string) error {
 	if m.policy.Load() == openPolicy {
 		return nil
 	}

@@ -24,7 +24,7 @@ type batches struct {
 	callers map[digest]*caller
 }
 
-// digest is the hash of a coord.Request.Caller. It bounds the size of map keys, since a client can make Caller long.
+// digest is the hash of a route.Request.Caller. It bounds the size of map keys, since a client can make Caller long.
 type digest = [sha256.Size]byte
 
 // caller is the state of one set of credentials. It is guarded by batches.mu.

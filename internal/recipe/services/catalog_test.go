@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -86,7 +86,7 @@ func FuzzCatalog(f *testing.F) {
 
 func TestLongPoll_EndsWhenTheCatalogBecomesStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := New(coord.Host{Metrics: new(metric.Registry), Logger: slog.New(slog.DiscardHandler)})
+		m := New(route.Host{Metrics: new(metric.Registry), Logger: slog.New(slog.DiscardHandler)})
 		_ = m.apply(view.ResetTo(nil, 5))
 		for _, want := range []time.Duration{time.Second, time.Minute} { // a poll of a stale catalog waits as usual
 			time.AfterFunc(time.Second, func() { _ = m.failed(t.Context())(context.DeadlineExceeded) })

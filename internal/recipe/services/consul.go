@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // ConsulPrefix is the path below which the read routes of Consul are served.
@@ -26,23 +27,23 @@ const (
 // consulParameters returns the parameters of all routes. checkConsul rejects the values that would select other data.
 // These have no effect: stale and cached permit what is the default, nodes have no coordinates for near,
 // merge-central-config applies to sidecar proxies, and pretty adds only white space.
-func consulParameters() (all []coord.Parameter) {
+func consulParameters() (all []route.Parameter) {
 	const single = "index wait token dc ns partition peer sameness-group filter " +
 		"consistent max_stale stale cached near merge-central-config pretty"
 	for name := range strings.FieldsSeq(single) {
-		all = append(all, coord.Text(name, ""))
+		all = append(all, route.Text(name, ""))
 	}
-	return append(all, coord.List("node-meta", ""))
+	return append(all, route.List("node-meta", ""))
 }
 
 // consulRoutes returns the routes that programs use to read services from Consul. All its other routes fail with
 // status 501, because clients take 404 to mean that a key or a service does not exist.
-func (m *Module) consulRoutes() (routes []coord.Route) {
-	tag, passing := coord.List("tag", ""), coord.Boolean("passing", "")
-	add := func(path string, serve func(*coord.Request) (any, error), parameters ...coord.Parameter) {
-		routes = append(routes, coord.Route{
+func (m *Module) consulRoutes() (routes []route.Route) {
+	tag, passing := route.List("tag", ""), route.Boolean("passing", "")
+	add := func(path string, serve func(*route.Request) (any, error), parameters ...route.Parameter) {
+		routes = append(routes, route.Route{
 			Pattern: "GET " + ConsulPrefix + path, Parameters: append(consulParameters(), parameters...),
-			Serve: func(r *coord.Request) (any, error) {
+			Serve: func(r *route.Request) (any, error) {
 				if err := m.checkConsul(r); err != nil {
 					return nil, err
 				}
@@ -52,8 +53,8 @@ func (m *Module) consulRoutes() (routes []coord.Route) {
 	}
 	add("agent/self", m.consulSelf)
 	add("status/leader", m.consulLeader)
-	add("status/peers", func(r *coord.Request) (any, error) { return []string{r.Host}, nil })
-	add("catalog/datacenters", func(*coord.Request) (any, error) { return []string{m.datacenter()}, nil })
+	add("status/peers", func(r *route.Request) (any, error) { return []string{r.Host}, nil })
+	add("catalog/datacenters", func(*route.Request) (any, error) { return []string{m.datacenter()}, nil })
 	add("catalog/nodes", m.consulList(consulNodes))
 	add("catalog/services", m.consulList(consulServices))
 	add("catalog/service/{name}", m.consulList(consulCatalog), tag)
@@ -61,14 +62,14 @@ func (m *Module) consulRoutes() (routes []coord.Route) {
 	add("health/checks/{name}", m.consulList(consulChecks))
 	add("health/state/{state}", m.consulList(consulChecks))
 	for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
-		routes = append(routes, coord.Route{
+		routes = append(routes, route.Route{
 			Pattern: method + " " + ConsulPrefix, Unparsed: true, Serve: consulOther,
 		})
 	}
 	return routes
 }
 
-func consulOther(r *coord.Request) (any, error) {
+func consulOther(r *route.Request) (any, error) {
 	remedy := "only the routes that list services are"
 	switch path := strings.TrimPrefix(r.URL.Path, ConsulPrefix); {
 	case strings.HasPrefix(path, "kv"), path == "txn":
@@ -89,7 +90,7 @@ var consulScopes = []struct{ parameter, header, only string }{
 }
 
 // checkConsul rejects what cannot be honored. It removes empty parameters, which Consul treats as missing.
-func (m *Module) checkConsul(r *coord.Request) error {
+func (m *Module) checkConsul(r *route.Request) error {
 	requested, configured := r.Params.Get("dc"), m.host.ConsulDatacenter
 	if requested != "" && configured != "" && !strings.EqualFold(requested, configured) {
 		return coord.Invalid("dc", "%.70q does not exist; omit it, or use %s", requested, configured)
@@ -116,13 +117,13 @@ func (m *Module) checkConsul(r *coord.Request) error {
 // datacenter returns the name that responses contain.
 func (m *Module) datacenter() string { return cmp.Or(m.host.ConsulDatacenter, defaultDatacenter) }
 
-func (m *Module) consulSelf(*coord.Request) (any, error) {
+func (m *Module) consulSelf(*route.Request) (any, error) {
 	return map[string]any{"Config": map[string]string{"Datacenter": m.datacenter(), "NodeName": consulAgent}}, nil
 }
 
 // consulLeader returns an empty string unless the cluster has a leader. Health checks call it without a token, so it
 // names the address that the client has used, and no member.
-func (m *Module) consulLeader(r *coord.Request) (any, error) {
+func (m *Module) consulLeader(r *route.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), lagMax)
 	defer cancel()
 	_, err := pb.NewAuthClient(r.Store.Conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
@@ -144,8 +145,8 @@ type consulFilter struct {
 }
 
 // consulList returns the handler of a Consul blocking query. format builds the response from the listed services.
-func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*coord.Request) (any, error) {
-	return func(r *coord.Request) (any, error) {
+func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*route.Request) (any, error) {
+	return func(r *route.Request) (any, error) {
 		filter, err := m.consulFilterOf(r)
 		if err != nil {
 			return nil, err
@@ -158,7 +159,7 @@ func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*coo
 	}
 }
 
-func (m *Module) consulFilterOf(r *coord.Request) (consulFilter, error) {
+func (m *Module) consulFilterOf(r *route.Request) (consulFilter, error) {
 	f := consulFilter{tags: r.Params["tag"], datacenter: m.datacenter()}
 	switch state := r.PathValue("state"); state {
 	case "", "any":
@@ -175,7 +176,7 @@ func (m *Module) consulFilterOf(r *coord.Request) (consulFilter, error) {
 }
 
 // consulPoll is list with the parameters and response headers of Consul's blocking queries.
-func (m *Module) consulPoll(r *coord.Request) (l listing, err error) {
+func (m *Module) consulPoll(r *route.Request) (l listing, err error) {
 	q := query{name: strings.ToLower(r.PathValue("name")), consistent: r.Params.Has("consistent")}
 	if q.name != "" && !IsLabel(q.name) {
 		q.name = "_" // valid in Consul but not here: substitute a name that has no instances
@@ -186,7 +187,7 @@ func (m *Module) consulPoll(r *coord.Request) (l listing, err error) {
 	if q.wait, err = r.Duration("wait", 5*time.Minute, 0, 24*time.Hour); err != nil {
 		return l, err
 	}
-	q.wait = min(q.wait, coord.WaitMax)
+	q.wait = min(q.wait, route.WaitMax)
 	ageMax, err := r.Duration("max_stale", 0, 0, math.MaxInt64)
 	if err != nil {
 		return l, err

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Module serves service discovery at a member or proxy. It keeps a catalog of all services with one watch, under the
@@ -23,7 +24,7 @@ type Module struct {
 	Drains map[string]DrainFunc
 
 	// Immutable after New.
-	host      coord.Host
+	host      route.Host
 	used      chan struct{} // capacity 1: Run should start
 	probe     chan struct{} // capacity 1: a request waits for a confirmation of the catalog
 	tried     chan struct{} // closed when the first attempt to load the catalog has ended
@@ -50,7 +51,7 @@ type Module struct {
 type DrainFunc func(context.Context, coord.Store, Drain) (Result, error)
 
 // New returns the module of a host.
-func New(host coord.Host) *Module {
+func New(host route.Host) *Module {
 	host.Store = coord.NewStore(coord.WithReserve(host.Store.Conn)) // urgent calls: DNS needs the catalog
 	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
 	m.markTried = sync.OnceFunc(func() { close(m.tried) })

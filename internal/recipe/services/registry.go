@@ -39,13 +39,13 @@ func heartbeatFrom(ctx context.Context, store coord.Store, r *Registration, know
 		return Result{}, err
 	}
 	var last *change
-	endTurn := func() {}
-	defer func() { endTurn() }()
+	releaseSlot := func() {}
+	defer func() { releaseSlot() }()
 	also := slices.Sorted(maps.Keys(r.Also))
 	result, err := update(ctx, store, r.address(), also, known, func(c *change) (Status, error) {
 		if last == nil && c.keys[endpointKey] == nil && r.status(c.mark != nil) == Passing { // it has no traffic to lose
-			turn, err := store.Turn(ctx, coord.TurnTimeout)
-			endTurn = turn.End
+			slot, err := store.AcquireSlot(ctx, coord.SlotTimeout)
+			releaseSlot = slot.Release
 			if err != nil {
 				return "", err
 			}

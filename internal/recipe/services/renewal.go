@@ -9,8 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // renewUnchanged is the fast path for the heartbeat of a passing instance whose registration matches the catalog: it
@@ -19,7 +19,7 @@ import (
 //
 // A catalog that lags can make a heartbeat miss a change made through another member a moment ago. The next
 // heartbeat corrects that.
-func (m *Module) renewUnchanged(ctx context.Context, r *coord.Request, reg *Registration) bool {
+func (m *Module) renewUnchanged(ctx context.Context, r *route.Request, reg *Registration) bool {
 	if !m.loaded.Load() || m.stale.Load() {
 		return false
 	}
@@ -54,7 +54,7 @@ func (r *record) matches(reg *Registration) bool {
 // streams keeps idle keep-alive streams for further heartbeats with the same credentials.
 type streams struct {
 	mu         sync.Mutex
-	idle       map[string][]*stream // by coord.Request.Caller
+	idle       map[string][]*stream // by route.Request.Caller
 	count      int
 	closed     bool
 	generation int // incremented by closeOld
@@ -68,7 +68,7 @@ type stream struct {
 
 const idleStreamsMax = 256
 
-func (p *streams) renew(ctx context.Context, r *coord.Request, leases []int64) (ttls kv.TTLs, err error) {
+func (p *streams) renew(ctx context.Context, r *route.Request, leases []int64) (ttls kv.TTLs, err error) {
 	s := p.take(r.Caller)
 	if s.cancel == nil {
 		var streamCtx context.Context

@@ -16,76 +16,77 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
 
 // Routes returns the routes of services, and those that imitate Consul.
-func (m *Module) Routes() []coord.Route {
+func (m *Module) Routes() []route.Route {
 	var (
-		name = coord.Text("name", "Name of the service.")
-		id   = coord.Text("id", "ID of the instance.")
-		tag  = coord.List("tag", "Only instances with all these tags.")
+		name = route.Text("name", "Name of the service.")
+		id   = route.Text("id", "ID of the instance.")
+		tag  = route.List("tag", "Only instances with all these tags.")
 
-		listHeaders = []coord.Parameter{
-			coord.PollRevision, coord.Integer(staleHeader, "The age of a stale list, in seconds."),
+		listHeaders = []route.Parameter{
+			route.PollRevision, route.Integer(staleHeader, "The age of a stale list, in seconds."),
 		}
 		listStatuses = map[int]string{200: "The response for format=json.", 429: "The limit polled-ranges is reached."}
 
 		reads, writes = needs(grant.Read), needs(grant.ReadWrite)
 	)
 	const instance, foreign = "/api/v1/services/{name}/{id}", "Another program has written the key."
-	return append(coord.Tagged("services", []coord.Route{
+	return append(route.Tagged("services", []route.Route{
 		{
 			Pattern: "GET /api/v1/services", Name: "listServices", Summary: "List the services",
-			Parameters: []coord.Parameter{coord.Since, coord.Wait, coord.Text("format", "json or prometheus."), tag},
+			Parameters: []route.Parameter{route.Since, route.Wait, route.Text("format", "json or prometheus."), tag},
 			Serve:      m.getServices, Returns: summaryList{}, Headers: listHeaders, Statuses: listStatuses,
-			Consistency: coord.Cached,
+			Consistency: route.Cached,
 		},
 		{
 			Pattern: "GET /api/v1/services/{name}", Name: "getService", Summary: "List the instances of a service",
-			Parameters: []coord.Parameter{
-				name, coord.Since, coord.Wait, coord.Text("format", "json, text or prometheus."), tag,
-				coord.Boolean("all", "Include instances that get no traffic."),
+			Parameters: []route.Parameter{
+				name, route.Since, route.Wait, route.Text("format", "json, text or prometheus."), tag,
+				route.Boolean("all", "Include instances that get no traffic."),
 			},
 			Serve: m.getService, Needs: reads, Returns: instanceList{}, Headers: listHeaders, Statuses: listStatuses,
-			Consistency: coord.Cached,
+			Consistency: route.Cached,
 		},
 		{
 			Pattern: "PUT " + instance, Name: "register", Summary: "Register an instance, or send its heartbeat",
-			Parameters: []coord.Parameter{
+			Parameters: []route.Parameter{
 				name, id,
-				coord.Text("addr", "HOST:PORT."),
-				coord.Duration("ttl", "Default 10 s."),
-				coord.Integer("weight", "Default 100."),
-				coord.List("tag", "Tags."),
-				coord.List("tags", "The same as tag, under the name that responses use."),
-				coord.List("meta", "KEY=VALUE."),
-				coord.Text("note", "Status text."),
-				coord.Text("owner", "Describes the client."),
-				coord.Boolean("failed", "The instance should get no traffic."),
-				coord.Failure("failing", "Why the instance should get no traffic. Unless it is empty, it implies failed."),
+				route.Text("addr", "HOST:PORT."),
+				route.Duration("ttl", "Default 10 s."),
+				route.Integer("weight", "Default 100."),
+				route.List("tag", "Tags."),
+				route.List("tags", "The same as tag, under the name that responses use."),
+				route.List("meta", "KEY=VALUE."),
+				route.Text("note", "Status text."),
+				route.Text("owner", "Describes the client."),
+				route.Boolean("failed", "The instance should get no traffic."),
+				route.Failure("failing", "Why the instance should get no traffic. Unless it is empty, it implies failed."),
 			},
-			RequestHeaders: []coord.Parameter{siblings.ProcessHeader},
+			RequestHeaders: []route.Parameter{siblings.ProcessHeader},
 			Serve:          m.put, Urgent: true, Needs: writes, Returns: Result{},
-			Headers:  []coord.Parameter{siblings.GroupHeader},
+			Headers:  []route.Parameter{siblings.GroupHeader},
 			Statuses: map[int]string{409: foreign},
 		},
 		{
 			Pattern: "DELETE " + instance, Name: "deregister", Summary: "Remove an instance",
-			Parameters:     []coord.Parameter{name, id},
-			RequestHeaders: []coord.Parameter{siblings.ProcessHeader},
+			Parameters:     []route.Parameter{name, id},
+			RequestHeaders: []route.Parameter{siblings.ProcessHeader},
 			Serve:          m.deregister, Urgent: true, Needs: writes,
 			Statuses: map[int]string{409: foreign},
 		},
 		{
 			Pattern: "PUT " + instance + "/drain", Name: "drain", Summary: "Take an instance out of traffic",
-			Parameters: []coord.Parameter{name, id, coord.Text("reason", "For operators.")},
+			Parameters: []route.Parameter{name, id, route.Text("reason", "For operators.")},
 			Serve:      m.drain, Urgent: true, Needs: writes, Returns: Result{},
 			Statuses: map[int]string{404: "There is no such instance.", 409: foreign},
 		},
 		{
 			Pattern: "DELETE " + instance + "/drain", Name: "undrain", Summary: "Return a drained instance to traffic",
-			Parameters: []coord.Parameter{name, id},
+			Parameters: []route.Parameter{name, id},
 			Serve:      m.drain, Needs: writes,
 			Statuses: map[int]string{409: foreign},
 		},
@@ -103,13 +104,13 @@ func Subject(name string) grant.Subject {
 	return grant.Range(Range(name)).Named("--service", name)
 }
 
-func needs(permission string) func(*coord.Request) []grant.Grant {
-	return func(r *coord.Request) []grant.Grant {
+func needs(permission string) func(*route.Request) []grant.Grant {
+	return func(r *route.Request) []grant.Grant {
 		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
 	}
 }
 
-func (m *Module) put(r *coord.Request) (_ any, err error) {
+func (m *Module) put(r *route.Request) (_ any, err error) {
 	failing, err := r.Failure("failing", "failed")
 	if err != nil {
 		return nil, err
@@ -142,7 +143,7 @@ func (m *Module) put(r *coord.Request) (_ any, err error) {
 	return m.registrants.heartbeat(r, reg, func() (any, error) { return m.write(r, send) })
 }
 
-func (m *Module) drain(r *coord.Request) (any, error) {
+func (m *Module) drain(r *route.Request) (any, error) {
 	d := Drain{
 		Service: r.PathValue("name"), ID: r.PathValue("id"), Reason: r.Params.Get("reason"),
 		Undo: r.Method == http.MethodDelete,
@@ -155,7 +156,7 @@ func (m *Module) drain(r *coord.Request) (any, error) {
 	})
 }
 
-func (m *Module) deregister(r *coord.Request) (result any, _ error) {
+func (m *Module) deregister(r *route.Request) (result any, _ error) {
 	reg := &Registration{Service: r.PathValue("name"), ID: r.PathValue("id")}
 	err := m.registrants.withdraw(r, reg, func() (err error) {
 		result, err = m.write(r, func(ctx context.Context) (Result, error) { return Deregister(ctx, r.Store, reg) })
@@ -165,7 +166,7 @@ func (m *Module) deregister(r *coord.Request) (result any, _ error) {
 }
 
 // write runs a change, and waits until the catalog shows it, so that the client's next request sees it.
-func (m *Module) write(r *coord.Request, do func(context.Context) (Result, error)) (any, error) {
+func (m *Module) write(r *route.Request, do func(context.Context) (Result, error)) (any, error) {
 	m.use()
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
@@ -207,7 +208,7 @@ func listingOf(c *Catalog, name string) (l listing) {
 }
 
 // list returns the listing for a query.
-func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
+func (m *Module) list(r *route.Request, q query) (l listing, err error) {
 	loaded := m.awaitLoad(r.Context())
 	if loaded && (q.since != 0 || q.consistent) {
 		if err := m.await(r, q); err != nil {
@@ -226,7 +227,7 @@ func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
 }
 
 // listFromStore is list without the module's catalog.
-func (m *Module) listFromStore(r *coord.Request, q query) (listing, error) {
+func (m *Module) listFromStore(r *route.Request, q query) (listing, error) {
 	key, end := Range(q.name)
 	catalog, revision, err := m.polls.Do(r.Context(), r.Store, view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait})
 	if err != nil {
@@ -240,13 +241,13 @@ func (m *Module) listFromStore(r *coord.Request, q query) (listing, error) {
 // encodedListing is a response, and the listing that it shows.
 type encodedListing struct {
 	listing
-	response coord.Response
+	response route.Response
 }
 
 // respond returns the encoded response for a listing. It caches the response, because one change wakes all watchers of
 // a service. variant must contain everything besides l that format depends on. format returns a result as for
-// coord.Route.Serve.
-func (m *Module) respond(ctx context.Context, l listing, format func() any, variant ...any) (coord.Response, error) {
+// route.Route.Serve.
+func (m *Module) respond(ctx context.Context, l listing, format func() any, variant ...any) (route.Response, error) {
 	key := fmt.Appendf(nil, "%#v", variant)
 	for _, s := range l.services { // key by the visible services, so that callers with different permissions get separate entries
 		key = append(append(key, ' '), s.Name...)
@@ -255,14 +256,14 @@ func (m *Module) respond(ctx context.Context, l listing, format func() any, vari
 		return e.revision == l.revision && e.Freshness == l.Freshness && slices.Equal(e.services, l.services)
 	}
 	e, _, err := m.responses.Get(ctx, string(key), showsListing, func() (encodedListing, int, error) {
-		response := coord.ResponseOf(format())
+		response := route.ResponseOf(format())
 		return encodedListing{l, response}, len(response.Body), nil
 	})
 	return e.response, err
 }
 
 // await waits until the module's catalog can answer a query. A caller without permission does not get to wait.
-func (m *Module) await(r *coord.Request, q query) error {
+func (m *Module) await(r *route.Request, q query) error {
 	if err := m.mayRead(r, q.name); err != nil && (q.name != "" || !coord.Is(err, rpctypes.ErrPermissionDenied)) {
 		return err
 	}
@@ -279,7 +280,7 @@ func (m *Module) await(r *coord.Request, q query) error {
 
 // readable returns an error if the caller may not read the named service. Of a list of all services, it returns
 // those that the caller may read.
-func (m *Module) readable(r *coord.Request, name string, all []*Service) (some []*Service, err error) {
+func (m *Module) readable(r *route.Request, name string, all []*Service) (some []*Service, err error) {
 	if err = m.mayRead(r, name); name != "" || !coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return all, err
 	}
@@ -294,7 +295,7 @@ func (m *Module) readable(r *coord.Request, name string, all []*Service) (some [
 }
 
 // poll is list with the parameters and response headers of /api/v1.
-func (m *Module) poll(r *coord.Request, name string, formats ...string) (l listing, err error) {
+func (m *Module) poll(r *route.Request, name string, formats ...string) (l listing, err error) {
 	if format := r.Params.Get("format"); format != "" && !slices.Contains(formats, format) {
 		return l, coord.Invalid("format", "must be one of: %s", strings.Join(formats, ", "))
 	}
@@ -305,7 +306,7 @@ func (m *Module) poll(r *coord.Request, name string, formats ...string) (l listi
 	if l, err = m.list(r, query{name: name, since: since, wait: wait}); err != nil {
 		return l, err
 	}
-	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(l.revision, 10))
+	r.Writer.Header().Set(route.RevisionHeader, strconv.FormatInt(l.revision, 10))
 	if l.Stale {
 		r.Writer.Header().Set(staleHeader, strconv.FormatInt(l.Age, 10))
 	}
@@ -354,7 +355,7 @@ func tagsOf(s *Service) []string {
 	return append([]string{}, slices.Sorted(maps.Keys(set))...)
 }
 
-func (m *Module) getServices(r *coord.Request) (any, error) {
+func (m *Module) getServices(r *route.Request) (any, error) {
 	l, err := m.poll(r, "", "json", "prometheus")
 	if err != nil {
 		return nil, err
@@ -371,7 +372,7 @@ func formatServices(l listing, format string, tags []string) any {
 	return summaryList{l.revision, l.Freshness, Summarize(slices.DeleteFunc(slices.Clone(l.services), untagged))}
 }
 
-func (m *Module) getService(r *coord.Request) (any, error) {
+func (m *Module) getService(r *route.Request) (any, error) {
 	name := r.PathValue("name")
 	if err := CheckName("name", name); err != nil {
 		return nil, err
@@ -405,7 +406,7 @@ func formatService(l listing, format string, tags []string, all bool) any {
 				text = fmt.Appendln(text, in.Addr)
 			}
 		}
-		return coord.Response{Body: text, ContentType: "text/plain; charset=utf-8"}
+		return route.Response{Body: text, ContentType: "text/plain; charset=utf-8"}
 	}
 	return instanceList{l.services[0].Name, l.revision, l.Freshness, instances}
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
 
@@ -24,7 +24,7 @@ const siblingsReturn = DefaultTTL * 2 / 5
 
 // heartbeat records the sender of a heartbeat, and calls send. It first waits for a withdrawal in progress, which could otherwise undo
 // the heartbeat.
-func (rs *registrants) heartbeat(r *coord.Request, reg *Registration, send func() (any, error)) (_ any, err error) {
+func (rs *registrants) heartbeat(r *route.Request, reg *Registration, send func() (any, error)) (_ any, err error) {
 	p, err := siblings.ProcessOf(r)
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func (rs *registrants) heartbeat(r *coord.Request, reg *Registration, send func(
 
 // withdraw calls deregister, unless a sibling of the sender still serves the instance's address. A sibling that has sent no
 // heartbeat for half of its TTL has probably crashed.
-func (rs *registrants) withdraw(r *coord.Request, reg *Registration, deregister func() error) error {
+func (rs *registrants) withdraw(r *route.Request, reg *Registration, deregister func() error) error {
 	p, err := siblings.ProcessOf(r)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 const (
@@ -18,9 +19,9 @@ const (
 
 // The descriptions of the headers, for routes. They are not parameters, because earlier servers reject unknown ones.
 var (
-	ProcessHeader = coord.Text(processHeader,
+	ProcessHeader = route.Text(processHeader,
 		"Identifies one of a service's processes on a machine. A form with host, id, name, helper and group.")
-	GroupHeader = coord.Text(groupHeader, "Present if the service has had several processes. Send it back as the field group.")
+	GroupHeader = route.Text(groupHeader, "Present if the service has had several processes. Send it back as the field group.")
 )
 
 // A Process is the sender of a request. The zero value is a process that has not identified itself, and has no siblings.
@@ -38,7 +39,7 @@ type Process struct {
 }
 
 // ProcessOf returns the sender of a request.
-func ProcessOf(r *coord.Request) (Process, error) {
+func ProcessOf(r *route.Request) (Process, error) {
 	p, err := parseProcess(r.Header.Get(processHeader))
 	if p.ID != "" {
 		p.machine = fmt.Sprintf("%q %q %q", p.machine, remoteHost(r.RemoteAddr), r.Caller)
@@ -73,7 +74,7 @@ func remoteHost(address string) string {
 }
 
 // SetToken gives a process the token of its group, unless that is empty.
-func SetToken(r *coord.Request, token string) {
+func SetToken(r *route.Request, token string) {
 	if token != "" {
 		r.Writer.Header().Set(groupHeader, url.QueryEscape(token))
 	}

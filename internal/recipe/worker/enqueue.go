@@ -11,11 +11,11 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Enqueue adds a job with the parameters of the HTTP route, and retries for at most the time limit. After a transient
@@ -33,7 +33,7 @@ func Enqueue(
 	}
 	job, err := queue.ParsePut(query)
 	if err == nil && len(body) > queue.JobBytesMax {
-		err = coord.TooLarge(queue.JobBytesMax)
+		err = route.TooLarge(queue.JobBytesMax)
 	}
 	if err != nil {
 		return queue.Added{}, asRejection(err)

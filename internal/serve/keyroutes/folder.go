@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // folderBytesMax limits the keys and values of a folder.
@@ -29,13 +30,13 @@ const storeTimeout = 7 * time.Second
 
 var errNoPrefix = coord.Invalid("prefix", "is required, for example /config/")
 
-func folderNeeds(r *coord.Request) []grant.Grant {
+func folderNeeds(r *route.Request) []grant.Grant {
 	return []grant.Grant{{Permission: grant.Read, Subject: grant.Prefix(r.Params.Get("prefix"))}}
 }
 
 // pollFolder serves a long poll for all keys below a prefix. Each response is the whole folder at one revision, so a
 // client cannot miss a change, or see half of a transaction.
-func (m Module) pollFolder(r *coord.Request) (_ any, err error) {
+func (m Module) pollFolder(r *route.Request) (_ any, err error) {
 	prefix := r.Params.Get("prefix")
 	if prefix == "" {
 		return nil, errNoPrefix
@@ -52,16 +53,16 @@ func (m Module) pollFolder(r *coord.Request) (_ any, err error) {
 	if err != nil {
 		return nil, explainSize(err)
 	}
-	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(revision, 10))
+	r.Writer.Header().Set(route.RevisionHeader, strconv.FormatInt(revision, 10))
 	head := fmt.Appendf(nil, `{"revision":%d,`, revision)
-	return coord.Response{ContentType: "application/json", Body: head, Tail: fields}, nil
+	return route.Response{ContentType: "application/json", Body: head, Tail: fields}, nil
 }
 
 var emptyFolder = encodeFolder("", nil)
 
 // awaitFolder is Polls.Do, but withholds the empty folder of a store that has replaced the client's. It then waits for keys for
 // the rest of the time, so that a client that repeats the poll at once causes no load.
-func (m Module) awaitFolder(r *coord.Request, poll view.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
+func (m Module) awaitFolder(r *route.Request, poll view.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
 	deadline := time.Now().Add(poll.Wait)
 	fields, revision, err = m.polls.Do(r.Context(), r.Store, poll)
 	if err != nil || poll.Since == 0 || !bytes.Equal(fields, emptyFolder) {

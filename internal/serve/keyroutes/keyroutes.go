@@ -19,10 +19,11 @@ import (
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/ttl"
 )
 
-// Module is a coord.Module.
+// Module is a route.Module.
 type Module struct {
 	polls         *view.Polls[[]byte]
 	machines      *release.Polls
@@ -31,7 +32,7 @@ type Module struct {
 }
 
 // New returns the module of a host.
-func New(host coord.Host) Module {
+func New(host route.Host) Module {
 	return Module{
 		view.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax),
 		int64(host.RequestBytesMax), host.Namespace,
@@ -41,44 +42,44 @@ func New(host coord.Host) Module {
 // Run returns at once: there is no background work.
 func (Module) Run(context.Context) {}
 
-// Routes implements coord.Module.
-func (m Module) Routes() []coord.Route {
+// Routes implements route.Module.
+func (m Module) Routes() []route.Route {
 	// The key is not part of the path, where clients and servers would change "//", "." and "..".
-	key := []coord.Parameter{coord.Text("key", "The key. Write any byte as %XX.").Required()}
-	writeHeaders := slices.Concat(coord.IdempotencyHeaders, kv.Conditions)
-	version := coord.Text("ETag", "Identifies this version of the key.")
+	key := []route.Parameter{route.Text("key", "The key. Write any byte as %XX.").Required()}
+	writeHeaders := slices.Concat(route.IdempotencyHeaders, kv.Conditions)
+	version := route.Text("ETag", "Identifies this version of the key.")
 	const unmet = "A condition is false."
-	return coord.Tagged("keys", []coord.Route{
+	return route.Tagged("keys", []route.Route{
 		{
 			Pattern: "GET /api/v1/kv", Name: "getKey", Summary: "Read the value of a key",
 			Parameters: key, RequestHeaders: kv.Conditions,
 			Serve: withKey(get), Needs: needs(grant.Read), Returns: []byte{},
-			Headers:  []coord.Parameter{coord.Integer(coord.RevisionHeader, "Revision of the last change of the key."), version},
+			Headers:  []route.Parameter{route.Integer(route.RevisionHeader, "Revision of the last change of the key."), version},
 			Statuses: map[int]string{200: "The value.", 304: "If-None-Match has the ETag.", 404: "There is no such key.", 412: unmet},
 		},
 		{
 			Pattern: "PUT /api/v1/kv", Name: "putKey", Summary: "Write the body as the value of a key",
-			Parameters:     append(key, coord.Duration("ttl", "Time after which the key is deleted, unless it is written again.")),
-			RequestHeaders: writeHeaders, Body: coord.RawBody(m.valueBytesMax),
+			Parameters:     append(key, route.Duration("ttl", "Time after which the key is deleted, unless it is written again.")),
+			RequestHeaders: writeHeaders, Body: route.RawBody(m.valueBytesMax),
 			Serve: withKey(m.put), Needs: needs(grant.Write), Returns: apiclient.Written{},
-			Headers:  []coord.Parameter{version, coord.IdempotencyResult},
+			Headers:  []route.Parameter{version, route.IdempotencyResult},
 			Statuses: map[int]string{412: unmet, 413: "The request is too large.", 429: "A quota is reached."},
 		},
 		{
 			Pattern: "DELETE /api/v1/kv", Name: "deleteKey", Summary: "Delete a key, if it exists",
 			Parameters: key, RequestHeaders: writeHeaders,
 			Serve: withKey(remove), Needs: needs(grant.Write), Returns: apiclient.Deletion{},
-			Headers:  []coord.Parameter{coord.IdempotencyResult},
+			Headers:  []route.Parameter{route.IdempotencyResult},
 			Statuses: map[int]string{412: unmet},
 		},
 		{
 			Pattern: "GET /api/v1/folder", Name: "getFolder", Summary: "Read a folder, or wait until it changes",
-			Parameters: []coord.Parameter{
-				coord.Text("prefix", "Key prefix.").Required(), coord.Since, coord.Wait,
-				coord.Boolean("had_keys", "The folder had keys at the revision since. It helps to tell a lost store from a deletion."),
+			Parameters: []route.Parameter{
+				route.Text("prefix", "Key prefix.").Required(), route.Since, route.Wait,
+				route.Boolean("had_keys", "The folder had keys at the revision since. It helps to tell a lost store from a deletion."),
 			},
 			Serve: m.pollFolder, Needs: folderNeeds, Returns: apiclient.Folder{},
-			Headers: []coord.Parameter{coord.PollRevision},
+			Headers: []route.Parameter{route.PollRevision},
 			Statuses: map[int]string{
 				409: "The folder is empty because the store was replaced. Keep the last keys.",
 				413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges is reached.",
@@ -88,8 +89,8 @@ func (m Module) Routes() []coord.Route {
 	})
 }
 
-func needs(permission string) func(*coord.Request) []grant.Grant {
-	return func(r *coord.Request) []grant.Grant {
+func needs(permission string) func(*route.Request) []grant.Grant {
+	return func(r *route.Request) []grant.Grant {
 		needed := permission
 		if needed == grant.Write && (kv.IsConditional(r.Header) || r.Params.Has("ttl")) {
 			needed = grant.ReadWrite
@@ -99,8 +100,8 @@ func needs(permission string) func(*coord.Request) []grant.Grant {
 }
 
 // withKey returns a handler that passes the required parameter key to serve.
-func withKey(serve func(r *coord.Request, key []byte) (any, error)) func(*coord.Request) (any, error) {
-	return func(r *coord.Request) (any, error) {
+func withKey(serve func(r *route.Request, key []byte) (any, error)) func(*route.Request) (any, error) {
+	return func(r *route.Request) (any, error) {
 		key := r.Params.Get("key")
 		if key == "" {
 			return nil, coord.Invalid("key", "is required, for example /config/colour")
@@ -109,7 +110,7 @@ func withKey(serve func(r *coord.Request, key []byte) (any, error)) func(*coord.
 	}
 }
 
-func get(r *coord.Request, key []byte) (any, error) {
+func get(r *route.Request, key []byte) (any, error) {
 	found, err := r.Store.KV.Range(r.Context(), &pb.RangeRequest{Key: key})
 	if err != nil {
 		return nil, err
@@ -118,19 +119,19 @@ func get(r *coord.Request, key []byte) (any, error) {
 		return nil, coord.Errorf(http.StatusNotFound, "there is no key %.200q", key)
 	}
 	pair, h := found.Kvs[0], r.Writer.Header()
-	h.Set(coord.RevisionHeader, strconv.FormatInt(pair.ModRevision, 10))
+	h.Set(route.RevisionHeader, strconv.FormatInt(pair.ModRevision, 10))
 	h.Set("ETag", kv.ETag(pair.ModRevision))
 	switch kv.FailedCondition(r.Header, pair.ModRevision) {
-	case coord.IfMatch:
-		return nil, kv.ConditionError(coord.IfMatch, pair.ModRevision)
-	case coord.IfNoneMatch:
-		return coord.Response{Status: http.StatusNotModified}, nil
+	case route.IfMatch:
+		return nil, kv.ConditionError(route.IfMatch, pair.ModRevision)
+	case route.IfNoneMatch:
+		return route.Response{Status: http.StatusNotModified}, nil
 	}
 	h.Set("Content-Length", strconv.Itoa(len(pair.Value)))
-	return coord.Response{Body: pair.Value}, nil
+	return route.Response{Body: pair.Value}, nil
 }
 
-func (m Module) put(r *coord.Request, key []byte) (any, error) {
+func (m Module) put(r *route.Request, key []byte) (any, error) {
 	lifetime, err := r.Duration("ttl", 0, time.Second, ttl.Max)
 	if err != nil {
 		return nil, err
@@ -163,7 +164,7 @@ func (m Module) put(r *coord.Request, key []byte) (any, error) {
 	return apiclient.Written{Revision: revision}, nil
 }
 
-func remove(r *coord.Request, key []byte) (any, error) {
+func remove(r *route.Request, key []byte) (any, error) {
 	if kv.IsConditional(r.Header) {
 		// Only a conditional deletion releases the lease of a TTL: any other may come from a user who cannot read the key.
 		var result *pb.TxnResponse
@@ -182,7 +183,7 @@ func remove(r *coord.Request, key []byte) (any, error) {
 }
 
 // writeIf executes a write if the conditions of the request hold. The result contains only the response of that write.
-func writeIf(r *coord.Request, key []byte, write kv.Op) (*pb.TxnResponse, error) {
+func writeIf(r *route.Request, key []byte, write kv.Op) (*pb.TxnResponse, error) {
 	txn, err := kv.WriteIf(r.Header, key, write)
 	if err != nil {
 		return nil, err

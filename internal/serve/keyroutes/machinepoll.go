@@ -9,32 +9,33 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
 
-// machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (CO2).
-func (m Module) machineRoute() coord.Route {
-	return coord.Route{
+// machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (RT2).
+func (m Module) machineRoute() route.Route {
+	return route.Route{
 		Pattern: "POST /api/v1/folder", Name: "followFolder",
 		Summary: "Report a machine's configuration, and wait until it must change",
-		Parameters: []coord.Parameter{
-			coord.Text("prefix", "The folder, which ends with a slash.").Required(),
-			coord.Text("machine", "Name of the machine.").Required(),
-			coord.Text("target", "Distinguishes the programs of one machine."),
-			coord.List("tag", "A tag by which a stage can select the machine."),
-			coord.Text("version", "The version of the previous response. Without a failure, it confirms that content."),
-			coord.Boolean("failed", "The machine could not use that content."),
-			coord.Failure("error", "Why the machine could not use it. Unless it is empty, it implies failed."),
-			coord.Boolean("broken", "The failure occurred after the content was put into use. It implies failed."),
-			coord.Text("process", "A random text that the program chooses at each start. It reveals processes that share a name."),
-			coord.Boolean("stopping", "The program is stopping in order. Its report is withdrawn, and the request does not wait."),
-			coord.Wait,
+		Parameters: []route.Parameter{
+			route.Text("prefix", "The folder, which ends with a slash.").Required(),
+			route.Text("machine", "Name of the machine.").Required(),
+			route.Text("target", "Distinguishes the programs of one machine."),
+			route.List("tag", "A tag by which a stage can select the machine."),
+			route.Text("version", "The version of the previous response. Without a failure, it confirms that content."),
+			route.Boolean("failed", "The machine could not use that content."),
+			route.Failure("error", "Why the machine could not use it. Unless it is empty, it implies failed."),
+			route.Boolean("broken", "The failure occurred after the content was put into use. It implies failed."),
+			route.Text("process", "A random text that the program chooses at each start. It reveals processes that share a name."),
+			route.Boolean("stopping", "The program is stopping in order. Its report is withdrawn, and the request does not wait."),
+			route.Wait,
 		},
-		RequestHeaders: []coord.Parameter{
-			siblings.ProcessHeader, coord.Text("Prefer", "With return=minimal, an unchanged version has the status 204."),
+		RequestHeaders: []route.Parameter{
+			siblings.ProcessHeader, route.Text("Prefer", "With return=minimal, an unchanged version has the status 204."),
 		},
 		Serve: m.pollAsMachine, Needs: machineNeeds, Returns: apiclient.Configuration{},
-		Headers: []coord.Parameter{siblings.GroupHeader},
+		Headers: []route.Parameter{siblings.GroupHeader},
 		Statuses: map[int]string{
 			200: "The content that the machine must use.", 204: "With Prefer: the version has not changed.",
 			409: "The folder lacks the keys of the version, and this store has never had them.",
@@ -43,13 +44,13 @@ func (m Module) machineRoute() coord.Route {
 	}
 }
 
-func machineNeeds(r *coord.Request) []grant.Grant {
+func machineNeeds(r *route.Request) []grant.Grant {
 	prefix := r.Params.Get("prefix")
 	return append(folderNeeds(r), grant.Grant{Permission: grant.Read, Subject: release.Subject(prefix)},
 		grant.Grant{Permission: grant.ReadWrite, Subject: machines.Subject(prefix)})
 }
 
-func (m Module) pollAsMachine(r *coord.Request) (any, error) {
+func (m Module) pollAsMachine(r *route.Request) (any, error) {
 	f := release.Folder{Store: r.Store, Prefix: r.Params.Get("prefix"), Timeout: storeTimeout}
 	machine := release.Machine{Name: r.Params.Get("machine"), Target: r.Params.Get("target"), Tags: r.Params["tag"]}
 	if f.Prefix == "" {

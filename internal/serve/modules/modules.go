@@ -1,4 +1,4 @@
-// Package modules lists the modules of package coord that members and proxies run.
+// Package modules lists the modules (route.Module) that members and proxies run.
 package modules
 
 import (
@@ -9,6 +9,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/serve/keyroutes"
 )
@@ -18,25 +19,25 @@ var Paths = []string{coord.Prefix, services.ConsulPrefix}
 
 // Set is the modules of one member or proxy.
 type Set struct {
-	all      []coord.Module
+	all      []route.Module
 	Services *services.Module
 	Queues   *queue.Module
 }
 
 // New returns the modules of a host.
-func New(host coord.Host) *Set {
-	host.Waits = new(coord.Waits)
+func New(host route.Host) *Set {
+	host.Waits = new(route.Waits)
 	s := &Set{Services: services.New(host), Queues: queue.NewModule(host)}
 	reports := machines.Module{Host: host}
 	s.Services.Drains = map[string]services.DrainFunc{machines.Service: reports.Drain}
-	s.all = []coord.Module{
+	s.all = []route.Module{
 		s.Services, keyroutes.New(host), reports, lock.NewModule(host), s.Queues,
 	}
 	return s
 }
 
 // Routes returns the routes of all modules.
-func (s *Set) Routes() (routes []coord.Route) {
+func (s *Set) Routes() (routes []route.Route) {
 	for _, m := range s.all {
 		routes = append(routes, m.Routes()...)
 	}

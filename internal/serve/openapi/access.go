@@ -5,16 +5,16 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // permissionsOf returns what the caller of a route needs. It asks the function that also names the grants in a response with
 // status 403, for a request without conditions whose parameters are placeholders.
-func permissionsOf(r *coord.Route) (all []string) {
+func permissionsOf(r *route.Route) (all []string) {
 	if r.Needs == nil {
-		return []string{cmp.Or(r.Permission, coord.AnyUser)}
+		return []string{cmp.Or(r.Permission, route.AnyUser)}
 	}
-	example := &coord.Request{
+	example := &route.Request{
 		Request: &http.Request{Header: http.Header{}},
 		Params:  url.Values{"key": {"KEY"}, "prefix": {"/FOLDER/"}, "fence": {"NAME:1"}},
 	}
@@ -25,14 +25,14 @@ func permissionsOf(r *coord.Route) (all []string) {
 	return all
 }
 
-func consistencyOf(r *coord.Route) coord.Consistency {
+func consistencyOf(r *route.Route) route.Consistency {
 	switch {
 	case r.Consistency != "":
 		return r.Consistency
 	case r.Diagnostic:
-		return coord.Diagnostic
+		return route.Diagnostic
 	case r.OnlyReads():
-		return coord.Linearizable // the default of the store's reads
+		return route.Linearizable // the default of the store's reads
 	}
-	return coord.Write
+	return route.Write
 }

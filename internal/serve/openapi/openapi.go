@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Path is where the description is served.
@@ -24,15 +25,15 @@ const Path = coord.Prefix + "openapi.yaml"
 const contentType = "application/yaml"
 
 // WithDescription returns routes, and one more that serves their description without a login.
-func WithDescription(routes []coord.Route) []coord.Route {
-	var all []coord.Route
+func WithDescription(routes []route.Route) []route.Route {
+	var all []route.Route
 	text := sync.OnceValue(func() []byte { return describe(all) })
-	all = append(slices.Clone(routes), coord.Route{
+	all = append(slices.Clone(routes), route.Route{
 		Pattern: "GET " + Path, Name: "getDescription", Summary: "Read this description", Tag: "cluster",
-		Serve: func(*coord.Request) (any, error) {
-			return coord.Response{Body: text(), ContentType: contentType}, nil
+		Serve: func(*route.Request) (any, error) {
+			return route.Response{Body: text(), ContentType: contentType}, nil
 		},
-		Diagnostic: true, Returns: description{}, Permission: coord.NoLogin,
+		Diagnostic: true, Returns: description{}, Permission: route.NoLogin,
 	})
 	return all
 }
@@ -52,7 +53,7 @@ type operation struct {
 	Tags        []string `yaml:",flow"`
 	Summary     string
 	Permission  []string          `yaml:"x-permission,flow"`
-	Consistency coord.Consistency `yaml:"x-consistency"`
+	Consistency route.Consistency `yaml:"x-consistency"`
 	Parameters  []parameter       `yaml:",omitempty"`
 	RequestBody object            `yaml:"requestBody,omitempty"`
 	Responses   map[string]any
@@ -83,7 +84,7 @@ const (
 )
 
 // describe returns the description of those routes that are below coord.Prefix.
-func describe(routes []coord.Route) []byte {
+func describe(routes []route.Route) []byte {
 	types := newSchemas()
 	types.addRequests(routes)
 	d := description{
@@ -121,7 +122,7 @@ func describe(routes []coord.Route) []byte {
 	return encode(d)
 }
 
-func operationOf(types *schemas, r *coord.Route) operation {
+func operationOf(types *schemas, r *route.Route) operation {
 	o := operation{
 		ID: r.Name, Tags: []string{r.Tag}, Summary: r.Summary,
 		Permission: permissionsOf(r), Consistency: consistencyOf(r),
@@ -160,7 +161,7 @@ func operationOf(types *schemas, r *coord.Route) operation {
 
 // readsWholeBody reports whether clients send a route a body that it rejects with status 413 if that is too large: either
 // parameters or any bytes.
-func readsWholeBody(r *coord.Route) bool {
+func readsWholeBody(r *route.Route) bool {
 	if r.Body == nil {
 		return (r.Method() == http.MethodPut || r.Method() == http.MethodPost) && len(r.QueryParameters()) > 0
 	}
@@ -168,7 +169,7 @@ func readsWholeBody(r *coord.Route) bool {
 	return isRaw
 }
 
-func responseOf(types *schemas, r *coord.Route, status int, meaning string) response {
+func responseOf(types *schemas, r *route.Route, status int, meaning string) response {
 	described := response{Description: meaning, Headers: map[string]parameter{}}
 	switch {
 	case status == http.StatusNoContent, status == http.StatusNotModified:
@@ -197,13 +198,13 @@ func contentOf(types *schemas, value any) object {
 	return object{"application/json": object{"schema": types.of(reflect.TypeOf(value))}}
 }
 
-var parameterSchemas = map[coord.Kind]*schema{
-	coord.TextKind:     {Type: "string"},
-	coord.ListKind:     {Type: "array", Items: &schema{Type: "string"}},
-	coord.IntegerKind:  {Type: "integer", Format: "int64"},
-	coord.BooleanKind:  {Type: "boolean"},
-	coord.DurationKind: {Ref: schemaPath + durationName},
-	coord.TimeKind:     {Type: "string", Format: "date-time"},
+var parameterSchemas = map[route.Kind]*schema{
+	route.TextKind:     {Type: "string"},
+	route.ListKind:     {Type: "array", Items: &schema{Type: "string"}},
+	route.IntegerKind:  {Type: "integer", Format: "int64"},
+	route.BooleanKind:  {Type: "boolean"},
+	route.DurationKind: {Ref: schemaPath + durationName},
+	route.TimeKind:     {Type: "string", Format: "date-time"},
 }
 
 func encode(d description) []byte {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
@@ -60,7 +60,7 @@ func newSchemas() *schemas {
 }
 
 // addRequests adds the types of request bodies. It comes first, because responses may contain the same types.
-func (ss *schemas) addRequests(routes []coord.Route) {
+func (ss *schemas) addRequests(routes []route.Route) {
 	ss.inRequest = true
 	for _, r := range routes {
 		if r.Body != nil && r.Body.Type != nil {

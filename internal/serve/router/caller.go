@@ -24,7 +24,7 @@ import (
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// caller is a connection whose calls carry the identity of one client. It implements coord.Identity, and
+// caller is a connection whose calls carry the identity of one client. It implements route.Identity, and
 // coord.TokenSource if the client has sent a password.
 type caller struct {
 	conn    grpc.ClientConnInterface
@@ -67,7 +67,7 @@ func WithToken(conn grpc.ClientConnInterface, token string) grpc.ClientConnInter
 }
 
 // Identifier returns a function that does for a gRPC call what the router does for an HTTP request: it returns the services behind conn
-// with the call's credentials, and coord.Request.Caller. conn is as for Router.Conn.
+// with the call's credentials, and route.Request.Caller. conn is as for Router.Conn.
 func Identifier(conn grpc.ClientConnInterface) func(context.Context) (coord.Store, string) {
 	return func(ctx context.Context) (coord.Store, string) {
 		token, found := rpc.Header(ctx, "token")

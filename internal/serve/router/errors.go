@@ -7,23 +7,24 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // WriteError sends the response for an error.
 func WriteError(w http.ResponseWriter, err error) { write(w, errorResponse(err, nil)) }
 
-func errorResponse(err error, grants []string) coord.Response {
+func errorResponse(err error, grants []string) route.Response {
 	s := coord.StatusOf(err)
 	body := coord.ErrorBody{Error: s.Message(), Code: uint32(s.Code()), Grants: grants}
 	if e, ofRoute := errors.AsType[*coord.Error](err); ofRoute {
 		body.Field, body.Exceeded = e.Field, e.Exceeded
-		return coord.JSON(e.Status, withDetails(body, e.Details))
+		return route.JSON(e.Status, withDetails(body, e.Details))
 	}
 	status := coord.HTTPStatusOf(err)
 	if status != http.StatusUnauthorized {
 		status = failover.HTTPStatus(s.Err(), status)
 	}
-	return coord.JSON(status, body)
+	return route.JSON(status, body)
 }
 
 // withDetails returns one JSON object with the fields of both arguments.
@@ -33,7 +34,7 @@ func withDetails(body coord.ErrorBody, details any) any {
 	}
 	fields := map[string]json.RawMessage{}
 	for _, part := range []any{details, body} {
-		if err := json.Unmarshal(coord.JSON(http.StatusOK, part).Body, &fields); err != nil {
+		if err := json.Unmarshal(route.JSON(http.StatusOK, part).Body, &fields); err != nil {
 			panic("router: the details of an error are an object: " + err.Error())
 		}
 	}

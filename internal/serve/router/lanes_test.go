@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -48,21 +48,21 @@ func TestLanes_KeepAReserveForUrgentRoutes(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	watch := func(r *coord.Request) (any, error) {
+	watch := func(r *route.Request) (any, error) {
 		s, err := r.Store.Watch.Watch(ctx)
 		if err == nil {
 			_, err = s.Recv()
 		}
 		return nil, err
 	}
-	keepAlive := func(r *coord.Request) (any, error) {
+	keepAlive := func(r *route.Request) (any, error) {
 		s, err := r.Store.Lease.LeaseKeepAlive(ctx)
 		if err == nil {
 			_, err = s.Recv()
 		}
 		return nil, err
 	}
-	handler := Router{Conn: lanes, Routes: []coord.Route{
+	handler := Router{Conn: lanes, Routes: []route.Route{
 		{Pattern: "PUT /waiting", Serve: watch},
 		{Pattern: "PUT /ordinary", Serve: keepAlive},
 		{Pattern: "PUT /urgent", Serve: keepAlive, Urgent: true},
@@ -102,9 +102,9 @@ func TestLanes_UnaryCallsOfRoutesNeedNoPipe(t *testing.T) {
 	defer lanes.Close()
 	lanes.CallDirectly(server)
 
-	put := func(r *coord.Request) (any, error) { return r.Once().Put(r.Context(), &pb.PutRequest{}) }
+	put := func(r *route.Request) (any, error) { return r.Once().Put(r.Context(), &pb.PutRequest{}) }
 	for _, urgent := range []bool{false, true} {
-		handler := Router{Conn: lanes, Routes: []coord.Route{{Pattern: "PUT /key", Serve: put, Urgent: urgent}}}.Handler()
+		handler := Router{Conn: lanes, Routes: []route.Route{{Pattern: "PUT /key", Serve: put, Urgent: urgent}}}.Handler()
 		w := httptest.NewRecorder()
 		handler.ServeHTTP(w, httptest.NewRequest(http.MethodPut, "/key", nil))
 		if w.Code != http.StatusOK {

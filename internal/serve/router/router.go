@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
 // Router serves all routes of a member or proxy. Conn and Routes are required.
@@ -21,12 +22,12 @@ import (
 type Router struct {
 	// Conn must lead to an rpc.Pipe: only there does a server trust the address and certificate that a call names.
 	Conn   grpc.ClientConnInterface
-	Routes []coord.Route
+	Routes []route.Route
 
-	Namespace string // see coord.Host.Namespace
+	Namespace string // see route.Host.Namespace
 
 	// Admit, if not nil, may reject a request before it is parsed.
-	Admit func(*http.Request, *coord.Route) error
+	Admit func(*http.Request, *route.Route) error
 
 	// UrgentFailed, if not nil, receives the errors of urgent routes.
 	UrgentFailed func(error)
@@ -42,9 +43,9 @@ func (ro Router) Handler() http.Handler {
 	mux, logins := http.NewServeMux(), newLogins()
 	// A second mux finds the paths that exist with other methods. In the first, their patterns could conflict.
 	paths, allowed := http.NewServeMux(), map[string][]string{}
-	for _, route := range ro.Routes {
-		mux.Handle(route.Pattern, ro.handlerOf(&route, logins))
-		allowed[route.Path()] = append(allowed[route.Path()], route.Method())
+	for _, row := range ro.Routes {
+		mux.Handle(row.Pattern, ro.handlerOf(&row, logins))
+		allowed[row.Path()] = append(allowed[row.Path()], row.Method())
 	}
 	for path, methods := range allowed {
 		list := strings.Join(methods, ", ")
@@ -62,45 +63,45 @@ func (ro Router) Handler() http.Handler {
 	return mux
 }
 
-func (ro Router) handlerOf(route *coord.Route, logins *logins) http.HandlerFunc {
-	known, conn := route.QueryParameters(), ro.Conn
-	if route.Urgent {
+func (ro Router) handlerOf(row *route.Route, logins *logins) http.HandlerFunc {
+	known, conn := row.QueryParameters(), ro.Conn
+	if row.Urgent {
 		conn = coord.WithReserve(conn)
 	}
-	serve := func(r *coord.Request) (any, error) {
+	serve := func(r *route.Request) (any, error) {
 		if ro.Admit != nil {
-			if err := ro.Admit(r.Request, route); err != nil {
+			if err := ro.Admit(r.Request, row); err != nil {
 				return nil, err
 			}
 		}
-		if err := route.CheckConditions(r.Header); err != nil {
+		if err := row.CheckConditions(r.Header); err != nil {
 			return nil, err
 		}
 		if err := r.Parse(known); err != nil {
 			return nil, err
 		}
-		return route.Serve(r)
+		return row.Serve(r)
 	}
 	return func(w http.ResponseWriter, httpRequest *http.Request) {
 		caller := callerOf(httpRequest, conn, logins)
-		r := &coord.Request{
-			Request: httpRequest, Store: coord.NewStore(caller), Caller: caller.key(), Writer: w, Route: route, Identity: caller,
+		r := &route.Request{
+			Request: httpRequest, Store: coord.NewStore(caller), Caller: caller.key(), Writer: w, Route: row, Identity: caller,
 		}
 		r.Store.User = caller.claimedUser()
 		result, err := serve(r)
 		if err != nil {
-			if route.Urgent && ro.UrgentFailed != nil {
+			if row.Urgent && ro.UrgentFailed != nil {
 				ro.UrgentFailed(err)
 			}
 			write(w, errorResponse(err, ro.grantsFor(r, caller, err)))
 			return
 		}
-		write(w, coord.ResponseOf(result))
+		write(w, route.ResponseOf(result))
 	}
 }
 
 // grantsFor returns the commands that remedy an error, if it is a missing permission.
-func (ro Router) grantsFor(r *coord.Request, c *caller, err error) (commands []string) {
+func (ro Router) grantsFor(r *route.Request, c *caller, err error) (commands []string) {
 	if r.Route.Needs == nil || !coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return nil
 	}
@@ -111,7 +112,7 @@ func (ro Router) grantsFor(r *coord.Request, c *caller, err error) (commands []s
 	return commands
 }
 
-func write(w http.ResponseWriter, r coord.Response) {
+func write(w http.ResponseWriter, r route.Response) {
 	h := w.Header()
 	if r.Status != http.StatusNoContent {
 		h.Set("Content-Type", cmp.Or(r.ContentType, "application/octet-stream"))

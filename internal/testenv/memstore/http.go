@@ -4,13 +4,13 @@ import (
 	"net/http/httptest"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/serve/router"
 )
 
 // Routes returns a function that passes a request, such as "GET /api/v1/locks", to the routes of a module. It
 // fails the test unless the response has the wanted status.
-func (s *Store) Routes(m coord.Module) func(request, body string, want int) *httptest.ResponseRecorder {
+func (s *Store) Routes(m route.Module) func(request, body string, want int) *httptest.ResponseRecorder {
 	handler := router.Router{Conn: s.Conn, Routes: m.Routes()}.Handler()
 	return func(request, body string, want int) *httptest.ResponseRecorder {
 		s.t.Helper()

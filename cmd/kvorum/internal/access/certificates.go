@@ -19,8 +19,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/equalsettings"
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/format/equalsettings"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 

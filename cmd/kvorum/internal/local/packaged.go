@@ -8,7 +8,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/shell"
-	"github.com/kvorum/kvorum/internal/format/equalsettings"
+	"github.com/kvorum/kvorum/internal/cli/equalsettings"
 )
 
 // Paths of a package installation, where systemd runs the server as its own user. A server that root started from a

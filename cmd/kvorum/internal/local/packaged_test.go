@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/format/equalsettings"
+	"github.com/kvorum/kvorum/internal/cli/equalsettings"
 )
 
 // Commands on the machine of a packaged server use the data directory of the service, unless they are given another one.

@@ -1,4 +1,4 @@
-package coord
+package route
 
 import (
 	"errors"
@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 func FuzzParseParams(f *testing.F) {
@@ -14,7 +16,7 @@ func FuzzParseParams(f *testing.F) {
 	f.Add("a=1", `{"a":{"k":"v"}}`)
 	f.Fuzz(func(t *testing.T, query, body string) {
 		params, err := parseParams(query, []byte(body), []Parameter{Text("a", ""), List("tag", "")})
-		if e := (*Error)(nil); err != nil && (!errors.As(err, &e) || e.Status != http.StatusBadRequest) {
+		if e := (*coord.Error)(nil); err != nil && (!errors.As(err, &e) || e.Status != http.StatusBadRequest) {
 			t.Errorf("error %v", err)
 		}
 		for name := range params {

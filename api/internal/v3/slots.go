@@ -7,21 +7,22 @@ import (
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 )
 
-// turnMax is how long a turn keeps its seat. Slower work continues without one, so that distant or frozen clients cannot stop
-// the queue.
-const turnMax = time.Second
+// slotHoldMax is how long a client keeps an admission slot. Slower work continues without one, so that distant or frozen
+// clients cannot stop the queue.
+const slotHoldMax = time.Second
 
-type turns struct {
+// slots serves the gRPC service Turns, which grants admission slots.
+type slots struct {
 	heartbeatpb.UnimplementedTurnsServer
 	*server
 }
 
-// Take grants a turn for background work; see gate.Seats.
-func (s turns) Take(_ *heartbeatpb.TurnRequest, stream heartbeatpb.Turns_TakeServer) error {
+// Take grants a slot for background work; see gate.AdmissionSlots.
+func (s slots) Take(_ *heartbeatpb.TurnRequest, stream heartbeatpb.Turns_TakeServer) error {
 	ctx := stream.Context()
-	seated, leave := s.gate.Seats.Join(s.gate.Clients.Of(ctx))
+	granted, leave := s.gate.Slots.Join(s.gate.Clients.Of(ctx))
 	defer leave()
-	if err := awaitSeat(stream, seated); err != nil {
+	if err := awaitSlot(stream, granted); err != nil {
 		return err
 	}
 	if s.backend.Status().Leader == 0 { // the work could not succeed, and its repetitions would delay the election
@@ -32,14 +33,14 @@ func (s turns) Take(_ *heartbeatpb.TurnRequest, stream heartbeatpb.Turns_TakeSer
 	if err := stream.Send(&heartbeatpb.TurnResponse{Granted: true, Lineage: s.backend.View().Lineage.ID[:]}); err != nil {
 		return err
 	}
-	pause.For(ctx, turnMax)
+	pause.For(ctx, slotHoldMax)
 	return nil
 }
 
-// awaitSeat returns once seated is closed. Its responses let the client distinguish a long queue from a frozen member.
-func awaitSeat(stream heartbeatpb.Turns_TakeServer, seated <-chan struct{}) error {
+// awaitSlot returns once granted is closed. Its responses let the client distinguish a long queue from a frozen member.
+func awaitSlot(stream heartbeatpb.Turns_TakeServer, granted <-chan struct{}) error {
 	select {
-	case <-seated:
+	case <-granted:
 		return nil
 	default:
 	}
@@ -48,7 +49,7 @@ func awaitSeat(stream heartbeatpb.Turns_TakeServer, seated <-chan struct{}) erro
 			return err
 		}
 		select {
-		case <-seated:
+		case <-granted:
 			return nil
 		case <-stream.Context().Done():
 			return stream.Context().Err()

@@ -1,4 +1,4 @@
-package coord
+package route
 
 import (
 	"bytes"
@@ -17,14 +17,15 @@ import (
 	"unicode"
 
 	"github.com/kvorum/kvorum/internal/base/when"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 // Request is a request whose parameters are all known to its route.
 type Request struct {
 	*http.Request
 
-	Store  Store      // has the caller's identity; remains usable after the request
-	Params url.Values // from the query and the body
+	Store  coord.Store // has the caller's identity; remains usable after the request
+	Params url.Values  // from the query and the body
 
 	// Caller is equal for requests with the same credentials. It is secret: use it only as a key in memory.
 	Caller string
@@ -73,14 +74,14 @@ func (r *Request) read(b *Body) ([]byte, error) {
 		return nil, cmp.Or(b.TooLarge, TooLarge(b.BytesMax))
 	}
 	if err != nil {
-		return nil, Errorf(http.StatusBadRequest, "the body cannot be read: %v", err)
+		return nil, coord.Errorf(http.StatusBadRequest, "the body cannot be read: %v", err)
 	}
 	return body, nil
 }
 
 // TooLarge returns the error for a body beyond its limit.
 func TooLarge(bytesMax int64) error {
-	return Errorf(http.StatusRequestEntityTooLarge, "the body must not be larger than %d bytes", bytesMax)
+	return coord.Errorf(http.StatusRequestEntityTooLarge, "the body must not be larger than %d bytes", bytesMax)
 }
 
 // Decode decodes a JSON body as Route.Body describes it. Unless that is lenient, it rejects unknown fields, so that a
@@ -97,9 +98,9 @@ func (r *Request) Decode(into any) error {
 	case b.TooLarge != nil && errors.As(err, new(*http.MaxBytesError)):
 		return b.TooLarge
 	case b.Example != "":
-		return Errorf(http.StatusBadRequest, "the body must be %s: %.200s", b.Example, err)
+		return coord.Errorf(http.StatusBadRequest, "the body must be %s: %.200s", b.Example, err)
 	default:
-		return Errorf(http.StatusBadRequest, "the body is not valid: %.200s", err)
+		return coord.Errorf(http.StatusBadRequest, "the body is not valid: %.200s", err)
 	}
 }
 
@@ -109,7 +110,7 @@ func (r *Request) Decode(into any) error {
 func parseParams(query string, body []byte, known []Parameter) (url.Values, error) {
 	params, err := url.ParseQuery(query)
 	if err != nil {
-		return nil, Errorf(http.StatusBadRequest, "the query is malformed: %v", err)
+		return nil, coord.Errorf(http.StatusBadRequest, "the query is malformed: %v", err)
 	}
 	var more url.Values
 	if body = bytes.TrimSpace(body); bytes.HasPrefix(body, []byte("{")) {
@@ -118,7 +119,7 @@ func parseParams(query string, body []byte, known []Parameter) (url.Values, erro
 		more, err = url.ParseQuery(string(body))
 	}
 	if err != nil {
-		return nil, Errorf(http.StatusBadRequest, "the body must be a form or a JSON object: %v", err)
+		return nil, coord.Errorf(http.StatusBadRequest, "the body must be a form or a JSON object: %v", err)
 	}
 	for name, values := range more {
 		params[name] = append(params[name], values...)
@@ -129,7 +130,7 @@ func parseParams(query string, body []byte, known []Parameter) (url.Values, erro
 			return nil, unknownParameter(name, known)
 		}
 		if len(values) > 1 && known[i].Kind != ListKind {
-			repeated := Errorf(http.StatusBadRequest, "the parameter %s is given more than once", name)
+			repeated := coord.Errorf(http.StatusBadRequest, "the parameter %s is given more than once", name)
 			repeated.Field = name
 			return nil, repeated
 		}
@@ -139,13 +140,13 @@ func parseParams(query string, body []byte, known []Parameter) (url.Values, erro
 
 func unknownParameter(name string, known []Parameter) error {
 	if len(known) == 0 {
-		return Errorf(http.StatusBadRequest, "this request has no parameters")
+		return coord.Errorf(http.StatusBadRequest, "this request has no parameters")
 	}
 	var names []string
 	for _, p := range known {
 		names = append(names, p.Name)
 	}
-	return Errorf(http.StatusBadRequest, "the parameter %.40q is unknown; known parameters: %s",
+	return coord.Errorf(http.StatusBadRequest, "the parameter %.40q is unknown; known parameters: %s",
 		name, strings.Join(names, ", "))
 }
 
@@ -196,7 +197,7 @@ func (r *Request) Int(name string, otherwise, least, most int64) (int64, error) 
 	}
 	n, err := strconv.ParseInt(r.Params.Get(name), 10, 64)
 	if err != nil || n < least || n > most {
-		return 0, Invalid(name, "must be an integer from %d to %d", least, most)
+		return 0, coord.Invalid(name, "must be an integer from %d to %d", least, most)
 	}
 	return n, nil
 }
@@ -206,7 +207,7 @@ func (r *Request) Bool(name string) (bool, error) {
 	if text := r.Params.Get(name); text != "" {
 		b, err := strconv.ParseBool(text)
 		if err != nil {
-			return false, Invalid(name, "must be true or false")
+			return false, coord.Invalid(name, "must be true or false")
 		}
 		return b, nil
 	}
@@ -239,7 +240,7 @@ func (r *Request) Duration(name string, otherwise, least, most time.Duration) (t
 	}
 	d, err := when.ParseDuration(r.Params.Get(name))
 	if err != nil || d < least || d > most {
-		return 0, Invalid(name, "must be a number of seconds or a duration such as 30s, from %v to %v", least, most)
+		return 0, coord.Invalid(name, "must be a number of seconds or a duration such as 30s, from %v to %v", least, most)
 	}
 	return d, nil
 }
@@ -251,7 +252,7 @@ func (r *Request) Time(name string) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339, r.Params.Get(name))
 	if err != nil {
-		return t, Invalid(name, "must be a time such as 2026-12-23T12:00:00Z")
+		return t, coord.Invalid(name, "must be a time such as 2026-12-23T12:00:00Z")
 	}
 	return t, nil
 }

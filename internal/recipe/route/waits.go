@@ -1,8 +1,10 @@
-package coord
+package route
 
 import (
 	"cmp"
 	"sync"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 // Waits limits the waiting requests of a member or proxy, such as long polls. It works when zero, and is safe for
@@ -28,13 +30,13 @@ type WaitKind struct {
 	// Immutable.
 	waits    *Waits
 	limit    int
-	exceeded *Error
+	exceeded *coord.Error
 
 	held int // without those in the reserve; protected by waits.mu
 }
 
 // WaitKind adds a kind of waiting request to the host. It rejects the requests beyond its limit with an error.
-func (h Host) WaitKind(limit int, exceeded *Error) *WaitKind {
+func (h Host) WaitKind(limit int, exceeded *coord.Error) *WaitKind {
 	w := h.Waits
 	if w == nil {
 		w = new(Waits)
@@ -49,7 +51,7 @@ func (h Host) WaitKind(limit int, exceeded *Error) *WaitKind {
 }
 
 // Admit admits a request with the identity of a store. The caller must call done once, when the request no longer waits.
-func (k *WaitKind) Admit(s Store) (done func(), _ error) {
+func (k *WaitKind) Admit(s coord.Store) (done func(), _ error) {
 	w := k.waits
 	w.mu.Lock()
 	defer w.mu.Unlock()

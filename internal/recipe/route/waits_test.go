@@ -1,17 +1,19 @@
-package coord
+package route
 
 import (
 	"fmt"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 func TestWaits_KeepOneBoundedReserveForUsersThatHoldLittle(t *testing.T) {
 	host := Host{Waits: new(Waits)}
-	polls, locks := host.WaitKind(96, Exceeded("polls", "wait less")), host.WaitKind(32, Exceeded("locks", "wait less"))
+	polls, locks := host.WaitKind(96, coord.Exceeded("polls", "wait less")), host.WaitKind(32, coord.Exceeded("locks", "wait less"))
 	var ends []func()
 	fill := func(k *WaitKind, user string) (admitted int) {
 		for ; ; admitted++ {
-			done, err := k.Admit(Store{User: user})
+			done, err := k.Admit(coord.Store{User: user})
 			if err != nil {
 				return admitted
 			}

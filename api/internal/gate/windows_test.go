@@ -10,18 +10,18 @@ import (
 	"github.com/kvorum/kvorum/internal/format/quotaclass"
 )
 
-func TestTurns_LimitOnlyClientsWithCompetitors(t *testing.T) {
+func TestWindows_LimitOnlyClientsWithCompetitors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := newClientTable(windowSizes(2, 4), time.Now())
 		busy, quiet := table.find(ClientID{User: "busy"}, time.Now()), table.find(ClientID{User: "quiet"}, time.Now())
 		busy.Competes(time.Now())
 		busy.take(writing, 10*writeWindow)
-		if !busy.hasTurn(writing, writeWindow, time.Now()) {
+		if !busy.hasRoom(writing, writeWindow, time.Now()) {
 			t.Fatal("a lone client waits")
 		}
 
 		quiet.Competes(time.Now())
-		if !quiet.hasTurn(writing, 2*writeWindow, time.Now()) {
+		if !quiet.hasRoom(writing, 2*writeWindow, time.Now()) {
 			t.Fatal("a client's only request waits")
 		}
 		ended := make(chan error, 3)
@@ -51,7 +51,7 @@ func TestTurns_LimitOnlyClientsWithCompetitors(t *testing.T) {
 	})
 }
 
-func TestTurns_PauseBetweenQueuedLargeWrites(t *testing.T) {
+func TestWindows_PauseBetweenQueuedLargeWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const took = 5 * time.Millisecond
 		table := newClientTable(windowSizes(2, 4), time.Now())
@@ -65,7 +65,7 @@ func TestTurns_PauseBetweenQueuedLargeWrites(t *testing.T) {
 				t.Errorf("weight %d: the next write began after %v, want %v: %v", weight, time.Since(began), want, err)
 			}
 			busy.endWrite(writeWindow, began)
-			if !busy.hasTurn(writing, writeWindow, time.Now()) {
+			if !busy.hasRoom(writing, writeWindow, time.Now()) {
 				t.Fatal("a client without a queue pauses")
 			}
 		}

@@ -36,7 +36,7 @@ func (c *cluster) slowRead(takes time.Duration) int64 {
 	return after - before
 }
 
-func TestRead_ContinuesBesideItsCopiesWhileChecksAreRefused(t *testing.T) {
+func TestRead_ContinuesBesideItsHedgesWhileChecksAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.holdElection()
 		if n := c.slowRead(time.Second); n != 4 { // after 0.2, 0.4 and 0.7 s
@@ -49,7 +49,7 @@ func TestRead_ContinuesBesideItsCopiesWhileChecksAreRefused(t *testing.T) {
 	})
 }
 
-func TestSlowStreams_FinishAlthoughTheirCopiesReplaceThem(t *testing.T) {
+func TestSlowStreams_FinishAlthoughTheirHedgesReplaceThem(t *testing.T) {
 	for method, takes := range map[string]time.Duration{
 		pb.Lease_LeaseKeepAlive_FullMethodName: 400 * time.Millisecond,
 		pb.KV_RangeStream_FullMethodName:       3 * time.Second,
@@ -68,8 +68,8 @@ func TestSlowStreams_FinishAlthoughTheirCopiesReplaceThem(t *testing.T) {
 	}
 }
 
-func TestLargeFleet_LimitsTheCopiesOfReadsAtASlowMember(t *testing.T) {
-	// An only endpoint may be a balancer. For lossMemory after an election, it gets the copies that the budget allows.
+func TestLargeFleet_LimitsTheHedgesOfReadsAtASlowMember(t *testing.T) {
+	// An only endpoint may be a balancer. For lossMemory after an election, it gets the hedges that the budget allows.
 	for size, requestsMax := range map[int]int64{1: 7, 3: 1} {
 		simulate(t, size, func(t *testing.T, c *cluster) {
 			for _, m := range c.members {

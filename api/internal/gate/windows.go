@@ -112,18 +112,18 @@ func (c *Client) fits(r resource, weight int64, now time.Time) bool {
 	return used+weight <= size.alone && !c.hasCompetitor(now)
 }
 
-// hasTurn reports whether a request may start without waiting.
-func (c *Client) hasTurn(r resource, weight int64, now time.Time) bool {
+// hasRoom reports whether a request may start without waiting.
+func (c *Client) hasRoom(r resource, weight int64, now time.Time) bool {
 	return c.windows[r].waiting.Load() == 0 && c.fits(r, weight, now)
 }
 
-// take adds a request that has its turn to the window. The caller calls release when it has ended.
+// take adds a request that has room to the window. The caller calls release when it has ended.
 func (c *Client) take(r resource, weight int64) { c.windows[r].used.Add(weight) }
 
-// await waits for the turn of a request, and takes it unless it returns the error of ctx.
+// await waits until a request has room, and adds it to the window unless it returns the error of ctx.
 func (c *Client) await(ctx context.Context, r resource, weight int64) error {
 	w := &c.windows[r]
-	if c.hasTurn(r, weight, time.Now()) {
+	if c.hasRoom(r, weight, time.Now()) {
 		c.take(r, weight)
 		return nil
 	}

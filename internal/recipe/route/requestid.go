@@ -1,4 +1,4 @@
-package coord
+package route
 
 import (
 	"context"

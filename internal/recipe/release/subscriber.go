@@ -46,13 +46,13 @@ const (
 // ErrWithdrawn is the cause that ends the callbacks of a candidate whose rollout has failed.
 var ErrWithdrawn = errors.New("the candidate was withdrawn")
 
-// A Follower delivers folders to the targets of one machine. Both sync and Folder.Follow run one, so they agree on when
+// A Subscriber delivers folders to the targets of one machine. Both sync and Folder.Follow run one, so they agree on when
 // keys have settled, what an empty store means, which candidate applies, how long a callback may take, and what is
 // reported. It calls Apply, Health and Done of all targets on one goroutine. Its fields must not change after Prepare.
-type Follower struct {
+type Subscriber struct {
 	Targets []*Target
 
-	// Machine is the name in the reports. A follower without one sends none, and receives no candidates.
+	// Machine is the name in the reports. A subscriber without one sends none, and receives no candidates.
 	Machine string
 	Tags    []string
 
@@ -100,7 +100,7 @@ type Target struct {
 	HealthTimeout, HealthGrace time.Duration
 
 	// Done receives the result of Apply and Health. It returns the delay of the next attempt if nothing changes, or zero
-	// for none. The follower may choose a shorter one for a candidate. An error ends Run.
+	// for none. The subscriber may choose a shorter one for a candidate. An error ends Run.
 	Done func(*Snapshot, error) (again time.Duration, _ error)
 
 	IsDue  func() bool // if not nil, it is polled, and requests an attempt
@@ -136,7 +136,7 @@ type Effect struct {
 func (t *Target) Folder() string { return machines.Report{Prefixes: t.Prefixes}.Folder() }
 
 // Prepare must precede the other methods. It returns an error if a report cannot be stored.
-func (f *Follower) Prepare() (err error) {
+func (f *Subscriber) Prepare() (err error) {
 	f.source = newSource(f)
 	if f.Machine != "" {
 		f.reporter, err = newReporter(f)
@@ -145,11 +145,11 @@ func (f *Follower) Prepare() (err error) {
 }
 
 // Touch requests an attempt of a target within a delay, for a reason other than its keys. It is safe for concurrent use.
-func (f *Follower) Touch(t *Target, delay time.Duration) { f.source.touch(t, delay) }
+func (f *Subscriber) Touch(t *Target, delay time.Duration) { f.source.touch(t, delay) }
 
 // Run follows the store until ctx ends, or until Failed or Done returns an error. It then withdraws the reports, except
 // after a panic. The timeout limits each request.
-func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Duration) error {
+func (f *Subscriber) Run(ctx context.Context, store coord.Store, timeout time.Duration) error {
 	for _, t := range f.Targets {
 		if len(t.Prefixes) == 0 {
 			continue
@@ -168,7 +168,7 @@ func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Dura
 	return f.reporter.during(ctx, store, timeout, func() error { return f.follow(ctx, store, timeout) })
 }
 
-func (f *Follower) follow(ctx context.Context, store coord.Store, timeout time.Duration) error {
+func (f *Subscriber) follow(ctx context.Context, store coord.Store, timeout time.Duration) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	// A view that fails ends the loop, but not a callback that is running.
@@ -202,7 +202,7 @@ func (f *Follower) follow(ctx context.Context, store coord.Store, timeout time.D
 }
 
 // round attempts the targets that are due, and returns when to look again.
-func (f *Follower) round(ctx context.Context, store coord.Store, timeout time.Duration) (next time.Time, err error) {
+func (f *Subscriber) round(ctx context.Context, store coord.Store, timeout time.Duration) (next time.Time, err error) {
 	next = time.Now().Add(time.Hour)
 	if slices.ContainsFunc(f.Targets, func(t *Target) bool { return t.IsDue != nil }) {
 		next = time.Now().Add(dueInterval)
@@ -271,7 +271,7 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 }
 
 // attempt delivers a snapshot to a target, reports the result, and schedules the next attempt.
-func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
+func (f *Subscriber) attempt(ctx context.Context, index int, s *Snapshot) error {
 	t := f.Targets[index]
 	t.last = s.assignment
 	restored := t.held.receive(s)
@@ -307,7 +307,7 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 }
 
 // try calls Apply and Health.
-func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool, err error) {
+func (f *Subscriber) try(ctx context.Context, index int, s *Snapshot) (broken bool, err error) {
 	t := f.Targets[index]
 	selected, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
@@ -340,7 +340,7 @@ func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool
 }
 
 // apply calls Apply within its limits. selected ends when a candidate is withdrawn.
-func (f *Follower) apply(ctx, selected context.Context, index int, s *Snapshot) (Effect, error) {
+func (f *Subscriber) apply(ctx, selected context.Context, index int, s *Snapshot) (Effect, error) {
 	t := f.Targets[index]
 	applying, stop := context.WithCancelCause(ctx)
 	defer stop(nil)

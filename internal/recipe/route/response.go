@@ -1,4 +1,4 @@
-package coord
+package route
 
 import (
 	"encoding/json"
@@ -32,7 +32,7 @@ func JSON(status int, value any) Response {
 func encode(value any) []byte {
 	text, err := json.Marshal(value)
 	if err != nil {
-		panic("coord: responses always encode: " + err.Error())
+		panic("route: responses always encode: " + err.Error())
 	}
 	return text
 }

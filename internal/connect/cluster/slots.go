@@ -15,60 +15,60 @@ import (
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 )
 
-// unsupportedMemory is how long a client asks for no turns after it has reached a server without them.
+// unsupportedMemory is how long a client asks for no admission slots after it has reached a server without them.
 const unsupportedMemory = time.Minute
 
-// turns implements coord.Turns.
-type turns struct {
+// slots implements coord.Slots with the gRPC service Turns.
+type slots struct {
 	client      heartbeatpb.TurnsClient
 	unsupported atomic.Pointer[time.Time] // when a server last lacked the service; may be nil
 }
 
-func (t *turns) Take(ctx context.Context, timeout time.Duration) (coord.Turn, error) {
-	if last := t.unsupported.Load(); last != nil && time.Since(*last) < unsupportedMemory {
-		return coord.Turn{End: func() {}}, nil
+func (s *slots) Acquire(ctx context.Context, timeout time.Duration) (coord.Slot, error) {
+	if last := s.unsupported.Load(); last != nil && time.Since(*last) < unsupportedMemory {
+		return coord.Slot{Release: func() {}}, nil
 	}
 	for {
-		turn, err := t.queue(failover.Background(ctx), timeout)
+		slot, err := s.queue(failover.Background(ctx), timeout)
 		if err == nil {
-			return turn, nil
+			return slot, nil
 		}
-		turn.End()
+		slot.Release()
 		switch {
 		case errors.Is(err, failover.ErrAbandoned): // another member works
 		case status.Code(err) == codes.Unimplemented:
-			t.unsupported.Store(new(time.Now()))
-			return turn, nil
+			s.unsupported.Store(new(time.Now()))
+			return slot, nil
 		case failover.Transient(err):
-			return turn, err
+			return slot, err
 		default: // the work meets the same rejection, and can explain it
-			return turn, nil
+			return slot, nil
 		}
 	}
 }
 
-// queue waits for a turn at one member.
-func (t *turns) queue(waiting context.Context, timeout time.Duration) (turn coord.Turn, _ error) {
-	// The turn outlasts the context of the wait. A deadline cannot be extended, so a timer cancels the call.
+// queue waits for a slot at one member.
+func (s *slots) queue(waiting context.Context, timeout time.Duration) (slot coord.Slot, _ error) {
+	// The slot outlasts the context of the wait. A deadline cannot be extended, so a timer cancels the call.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(waiting))
-	turn.End = func() { cancel(nil) }
+	slot.Release = func() { cancel(nil) }
 	defer context.AfterFunc(waiting, func() { cancel(waiting.Err()) })()
 	silence := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) })
 	defer silence.Stop()
 
-	stream, err := t.client.Take(ctx, new(heartbeatpb.TurnRequest))
+	stream, err := s.client.Take(ctx, new(heartbeatpb.TurnRequest))
 	for err == nil {
 		var r *heartbeatpb.TurnResponse
 		if r, err = stream.Recv(); r.GetGranted() {
-			copy(turn.Lineage[:], r.Lineage)
-			return turn, nil
+			copy(slot.Lineage[:], r.Lineage)
+			return slot, nil
 		}
 		silence.Reset(heartbeatpb.QueuedInterval + timeout)
 	}
 	if context.Cause(ctx) != context.DeadlineExceeded {
-		return turn, err
+		return slot, err
 	}
 	// gRPC's text may say why there is no connection.
 	text := strings.ReplaceAll(status.Convert(err).Message(), context.Canceled.Error(), context.DeadlineExceeded.Error())
-	return turn, status.Error(codes.DeadlineExceeded, text)
+	return slot, status.Error(codes.DeadlineExceeded, text)
 }

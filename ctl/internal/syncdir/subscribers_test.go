@@ -25,6 +25,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
@@ -34,7 +35,7 @@ type site struct {
 	release.Folder
 	t       *testing.T
 	current atomic.Pointer[generation]
-	kind    string        // its key in followers
+	kind    string        // its key in subscribers
 	value   func() string // what the machine uses; empty without the key
 
 	healthWait time.Duration // of the next sync; 0: the default
@@ -80,7 +81,7 @@ func (g *generation) limit(ctx context.Context) context.Context {
 
 // replace starts another store, in which /c/a has a value unless that is empty, and other keys were written afterwards.
 func (s *site) replace(value string, writes int) {
-	g := &generation{Store: memstore.New(s.t), history: lineage.ID{1}, polls: release.NewPolls(coord.Host{}, 1<<20)}
+	g := &generation{Store: memstore.New(s.t), history: lineage.ID{1}, polls: release.NewPolls(route.Host{}, 1<<20)}
 	g.ctx, g.stop = context.WithCancel(s.t.Context())
 	if value != "" {
 		g.Write(kv.Put("/c/a", []byte(value), 0))
@@ -220,8 +221,8 @@ func (s *site) inMemory() func(context.Context, release.Content) error {
 	}
 }
 
-// followers are the kinds of machine. Each sets site.value, and returns the function that runs it.
-var followers = map[string]func(*site) func(context.Context){
+// subscribers are the kinds of machine. Each sets site.value, and returns the function that runs it.
+var subscribers = map[string]func(*site) func(context.Context){
 	"sync": func(s *site) func(context.Context) {
 		dir := s.t.TempDir()
 		s.value = func() string {
@@ -234,10 +235,10 @@ var followers = map[string]func(*site) func(context.Context){
 		sy.shell = &shell{output: io.Discard, logf: sy.logf}
 		must(s.t, sy.configure([]string{s.Prefix, dir}))
 		sy.vault.Dirs = []string{s.t.TempDir()}
-		sy.follower.Targets[0].Health = s.health() // a process would run in real time
-		sy.follower.Targets[0].Name = "etc"        // as if each process had its own disk
-		must(s.t, sy.follower.Prepare())
-		return func(ctx context.Context) { _ = sy.follower.Run(ctx, s.Store, s.Timeout) }
+		sy.subscriber.Targets[0].Health = s.health() // a process would run in real time
+		sy.subscriber.Targets[0].Name = "etc"        // as if each process had its own disk
+		must(s.t, sy.subscriber.Prepare())
+		return func(ctx context.Context) { _ = sy.subscriber.Run(ctx, s.Store, s.Timeout) }
 	},
 	"Follow": func(s *site) func(context.Context) {
 		apply := s.inMemory()
@@ -459,7 +460,7 @@ var scenarios = map[string]func(*testing.T, *site){
 }
 
 // withSite runs a test with a machine that has just started.
-func withSite(t *testing.T, newFollower func(*site) func(context.Context), test func(*testing.T, *site)) {
+func withSite(t *testing.T, newSubscriber func(*site) func(context.Context), test func(*testing.T, *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t}
 		s.Folder = release.Folder{Store: coord.NewStore(s), Prefix: "/c/", Timeout: time.Second}
@@ -470,7 +471,7 @@ func withSite(t *testing.T, newFollower func(*site) func(context.Context), test 
 		defer running.Wait()
 		defer cancel()
 		s.start = func() {
-			run, isDead, exited := newFollower(s), new(atomic.Bool), make(chan struct{})
+			run, isDead, exited := newSubscriber(s), new(atomic.Bool), make(chan struct{})
 			ctx, cancel := context.WithCancel(context.WithValue(ctx, dead{}, isDead))
 			running.Go(func() {
 				defer close(exited)
@@ -488,11 +489,11 @@ func withSite(t *testing.T, newFollower func(*site) func(context.Context), test 
 	})
 }
 
-func TestFollowers_BehaveAlike(t *testing.T) {
-	for kind, newFollower := range followers {
+func TestSubscribers_BehaveAlike(t *testing.T) {
+	for kind, newSubscriber := range subscribers {
 		for name, scenario := range scenarios {
 			t.Run(kind+"/"+name, func(t *testing.T) {
-				withSite(t, newFollower, func(t *testing.T, s *site) {
+				withSite(t, newSubscriber, func(t *testing.T, s *site) {
 					s.kind = kind
 					s.want(0, "good", false)
 					scenario(t, s)
@@ -503,7 +504,7 @@ func TestFollowers_BehaveAlike(t *testing.T) {
 }
 
 func TestSync_HealthWaitCoversASlowStartButDelaysNoRepair(t *testing.T) {
-	withSite(t, followers["sync"], func(t *testing.T, s *site) {
+	withSite(t, subscribers["sync"], func(t *testing.T, s *site) {
 		s.wantFailure(s.rollOut("slow", time.Second)(), "still starting", release.Recovered)
 		s.stop(false)
 		s.healthWait = time.Hour

@@ -20,27 +20,34 @@ import (
 )
 
 // A call can be lost while its endpoint passes probes: a follower forwards a write on a connection that breaks, or a balancer
-// sends a call to a frozen member. The client cannot distinguish that from a slow call. There is one rule for all calls that
-// are safe to repeat: one that is overdue gets a copy, within the client's budget. evidence.callLimit says when that is.
+// sends a call to a frozen member. Waiting for the caller's deadline would turn each such loss into an error. Canceling the call
+// early would be no better, because the client cannot distinguish a lost call from a slow one, and a slow one would never finish.
 //
-// A unary call continues beside its copy, and the first result counts. It may only be slow, and the repetition of a write cannot
-// always return the response. The caller of a stream or an HTTP request can read only one response, so there the copy replaces
-// the original. Either way, each copy gets half as much time again as the one before.
+// So the pool sends hedged requests: if a call is overdue and safe to repeat (F1), it sends the same request again, within the
+// client's budget. evidence.callLimit says when a call is overdue.
+//
+// A unary call continues beside its hedge, and the first result counts. The original may only be slow, and the cluster cannot always
+// return the response to the repetition of a write. The caller of a stream or an HTTP request can read only one response, so there the
+// pool abandons the original, and the hedge replaces it. Either way, each hedge gets half as much time again as the one before, so a
+// slow member eventually has enough.
+//
+// A call has at most one hedge at a time (hedging.blocked), and Pool.send waits for it before it returns. Once a hedge of a write may
+// have reached a member, a rejection of the original no longer proves that the write was not executed, so Pool.send reports a timeout.
 
-// copiesMax limits the concurrent copies of a pool's unary calls, which add to the load of a cluster that is only slow.
-const copiesMax = 32
+// hedgesMax limits the concurrent hedges of a pool's unary calls, which add to the load of a cluster that is only slow.
+const hedgesMax = 32
 
-// resending is the state of the copies of one call.
-type resending struct {
-	running sync.WaitGroup // Pool.resend
+// hedging is the state of the hedges of one call.
+type hedging struct {
+	running sync.WaitGroup // Pool.hedge
 
 	// Protected by Pool.mu.
-	timer   *time.Timer // calls Pool.resend; may be nil
-	blocked bool        // Pool.resend is running, or has sent the last useful copy
+	timer   *time.Timer // calls Pool.hedge; may be nil
+	blocked bool        // Pool.hedge is running, or has sent the last useful hedge
 
-	// Owned by Pool.resend.
-	sent  bool         // a copy may have reached a member
-	adopt func() error // if a copy has found the outcome, it passes that to the caller
+	// Owned by Pool.hedge.
+	sent  bool         // a hedge may have reached a member
+	adopt func() error // if a hedge has found the outcome, it passes that to the caller
 }
 
 // awaitResponseLocked records that a call waits for a response from now on.
@@ -48,11 +55,11 @@ func (p *Pool) awaitResponseLocked(c *call) {
 	c.waiting = time.Now()
 	if c.endpoint != nil {
 		wake.Up(c.endpoint.wake)
-		p.scheduleCopyLocked(c)
+		p.scheduleHedgeLocked(c)
 	}
 }
 
-// limitLocked returns how long a call may wait for its response, or false unless it is waiting and may get a copy.
+// limitLocked returns how long a call may wait for its response, or false unless it is waiting and may get a hedge.
 func (p *Pool) limitLocked(c *call) (time.Duration, bool) {
 	e, t := c.endpoint, p.timingLocked()
 	switch _, pending := e.pending[c]; {
@@ -60,11 +67,11 @@ func (p *Pool) limitLocked(c *call) (time.Duration, bool) {
 		return 0, false
 	case c.abandon == nil, !c.isRepeatableLocked(): // F1
 		return 0, false
-	case c.copies.blocked:
+	case c.hedges.blocked:
 		return 0, false
 	}
 	limit, exists := e.callLimit(c.awaits, t, time.Now())
-	if exists && c.request == nil { // the copy would replace the original
+	if exists && c.request == nil { // the hedge would replace the original
 		if e.failed || p.stateLocked(e) == silent { // it would fare no better (F2)
 			return 0, false
 		}
@@ -75,31 +82,31 @@ func (p *Pool) limitLocked(c *call) (time.Duration, bool) {
 	if c.awaits == aCommit {
 		limit += t.slackOf(c)
 	}
-	return time.Duration(float64(limit) * math.Pow(1.5, float64(c.resent))), exists
+	return time.Duration(float64(limit) * math.Pow(1.5, float64(c.hedged))), exists
 }
 
-// scheduleCopyLocked sets the timer of a call. It is called whenever the call may have got a shorter limit.
-func (p *Pool) scheduleCopyLocked(c *call) {
-	if c.copies.timer != nil {
-		c.copies.timer.Stop()
+// scheduleHedgeLocked sets the timer of a call. It is called whenever the call may have got a shorter limit.
+func (p *Pool) scheduleHedgeLocked(c *call) {
+	if c.hedges.timer != nil {
+		c.hedges.timer.Stop()
 	}
 	if limit, exists := p.limitLocked(c); exists {
 		since := c.waiting
-		c.copies.timer = time.AfterFunc(time.Until(since.Add(limit)), func() { p.resend(c, since) })
+		c.hedges.timer = time.AfterFunc(time.Until(since.Add(limit)), func() { p.hedge(c, since) })
 	}
 }
 
-// resend sends one copy of a call, if that still waits for the same response.
-func (p *Pool) resend(c *call, since time.Time) {
+// hedge sends one hedge of a call, if that still waits for the same response.
+func (p *Pool) hedge(c *call, since time.Time) {
 	p.mu.Lock()
 	limit, exists := p.limitLocked(c)
 	if !exists || !c.waiting.Equal(since) {
 		p.mu.Unlock()
 		return
 	}
-	c.copies.blocked = true
-	c.copies.running.Add(1)
-	defer c.copies.running.Done()
+	c.hedges.blocked = true
+	c.hedges.running.Add(1)
+	defer c.hedges.running.Done()
 	slow := c.endpoint
 	p.mu.Unlock()
 
@@ -107,7 +114,7 @@ func (p *Pool) resend(c *call, since time.Time) {
 	if c.request == nil {
 		p.budget.Wait(c.ctx, limit) // not for long, since a stream may carry a renewal
 	} else if pause.For(c.ctx, time.Until(since.Add(limit+c.request.uploadTime()))) && p.budget.Wait(c.ctx, heartbeat.DelayMax) {
-		isLast = p.sendCopy(c, slow, limit)
+		isLast = p.sendHedge(c, slow, limit)
 	}
 
 	p.mu.Lock()
@@ -115,21 +122,21 @@ func (p *Pool) resend(c *call, since time.Time) {
 	if c.request == nil && c.waiting.Equal(since) {
 		c.abandon(ErrAbandoned)
 		if c.awaits == aRead {
-			p.mu.renewalsResent = c.resent + 1
+			p.mu.renewalsHedged = c.hedged + 1
 		}
 	}
-	c.copies.blocked = isLast || c.ctx.Err() != nil
-	c.resent++
-	p.scheduleCopyLocked(c)
+	c.hedges.blocked = isLast || c.ctx.Err() != nil
+	c.hedged++
+	p.scheduleHedgeLocked(c)
 }
 
-// sendCopy sends a copy of a unary call, and waits up to limit for the outcome. It reports whether further ones are useless.
-func (p *Pool) sendCopy(original *call, slow *Endpoint, limit time.Duration) (isLast bool) {
+// sendHedge sends a hedge of a unary call, and waits up to limit for the outcome. It reports whether further ones are useless.
+func (p *Pool) sendHedge(original *call, slow *Endpoint, limit time.Duration) (isLast bool) {
 	ctx, cancel := context.WithCancel(original.ctx) // a deadline would count as a timeout of the endpoint
 	defer cancel()
 	defer time.AfterFunc(limit, cancel).Stop()
 	select {
-	case p.copies <- struct{}{}:
+	case p.hedges <- struct{}{}:
 	case <-ctx.Done():
 		return false
 	}
@@ -138,23 +145,23 @@ func (p *Pool) sendCopy(original *call, slow *Endpoint, limit time.Duration) (is
 	if next, ok := p.repetitionOf(ctx, r, original.lineageID, slow, nil); ok {
 		c := p.newCall(ctx, next, false)
 		err = r.send(c.ctx)
-		original.copies.sent = p.finish(c, err) != nil || original.copies.sent
+		original.hedges.sent = p.finish(c, err) != nil || original.hedges.sent
 	}
-	<-p.copies
+	<-p.hedges
 
 	// Of the errors of a write, only a recorded refusal holds for the original too.
 	if err == nil || isFault(err, requestid.Refusals...) || (original.awaits == aRead && endingOf(err) == answered && !Transient(err)) {
-		original.copies.adopt = func() error { adopt(); return err }
+		original.hedges.adopt = func() error { adopt(); return err }
 		original.abandon(nil)
 	}
 	<-ctx.Done()
 	return isOutcome(err) // if the response is gone, only the original can return it
 }
 
-// repetitionOf plans another attempt of a read, or of a write with an ID in a history, after one at the endpoint former. It returns
+// repetitionOf describes another attempt of a read, or of a write with an ID in a history, after one at the endpoint former. It returns
 // false unless an endpoint that is not ignored shows that the cluster still has that history (R8).
-func (p *Pool) repetitionOf(ctx context.Context, r *request, lineageID uint64, former, ignored *Endpoint) (_ plan, ok bool) {
-	next := plan{conn: r.conn, request: r, awaits: aRead, tried: []*Endpoint{former}}
+func (p *Pool) repetitionOf(ctx context.Context, r *request, lineageID uint64, former, ignored *Endpoint) (_ attemptSpec, ok bool) {
+	next := attemptSpec{conn: r.conn, request: r, awaits: aRead, tried: []*Endpoint{former}}
 	if lineageID == 0 {
 		return next, true
 	}
@@ -162,18 +169,18 @@ func (p *Pool) repetitionOf(ctx context.Context, r *request, lineageID uint64, f
 	return next, p.renewPosition(ctx, ignored).History == lineageID
 }
 
-// send makes one attempt of a unary call, and returns the result of that attempt and its copies.
+// send makes one attempt of a unary call, and returns the result of that attempt and its hedges.
 func (p *Pool) send(c *call) error {
 	err := causeOf(c.ctx, c.request.send(c.ctx))
 	p.finish(c, err)
-	c.copies.running.Wait()
+	c.hedges.running.Wait()
 	switch {
 	case err == nil:
 		return nil
-	case c.copies.adopt != nil:
-		return c.copies.adopt()
-	case c.copies.sent && c.awaits == aCommit && !isOutcome(err) && !isUncertain(err) && !isTimeout(err):
-		return statusOf(fault.Timeout) // this attempt was not executed, but a copy may have been
+	case c.hedges.adopt != nil:
+		return c.hedges.adopt()
+	case c.hedges.sent && c.awaits == aCommit && !isOutcome(err) && !isUncertain(err) && !isTimeout(err):
+		return statusOf(fault.Timeout) // this attempt was not executed, but a hedge may have been
 	}
 	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/owncluster"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/openapi"
@@ -22,8 +23,8 @@ import (
 )
 
 // host returns this member as the host of coordination modules.
-func (a *API) host() coord.Host {
-	return coord.Host{
+func (a *API) host() route.Host {
+	return route.Host{
 		Store:   coord.NewStore(router.WithToken(&a.inside, gate.OwnToken())),
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
@@ -43,8 +44,8 @@ func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
 	served := router.Router{
 		Conn:   conn,
 		Routes: openapi.WithDescription(append(a.modules.Routes(), a.console.Routes()...)),
-		Admit: func(r *http.Request, route *coord.Route) error {
-			return cmp.Or(a.admitUnlessStale(route), a.console.AdmitConsole(r, route.OnlyReads()))
+		Admit: func(r *http.Request, row *route.Route) error {
+			return cmp.Or(a.admitUnlessStale(row), a.console.AdmitConsole(r, row.OnlyReads()))
 		},
 		UrgentFailed: a.calls.RenewalFailed,
 	}

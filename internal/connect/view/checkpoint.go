@@ -10,22 +10,22 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-// A position is how far a copy has followed which store.
-type position struct {
-	lineage.Position // both the store and the copy have reached its revision, which is 0 if there is no copy
+// A checkpoint says which store a copy has followed, and how far.
+type checkpoint struct {
+	lineage.StoreRevision // both the store and the copy have reached its revision, which is 0 if there is no copy
 
 	from int64 // the earliest start revision of the watch; may be in the future
 	lost error // why the watch cannot be resumed, or nil
 }
 
-// isReplacedBy reports whether a store at a position is not the one that the copy has followed. A probe may have shown that
+// isReplacedBy reports whether a store at a revision is not the one that the copy has followed. A probe may have shown that
 // already, before a store without a history ID caught up with the copy's revision.
-func (p *position) isReplacedBy(now lineage.Position) bool {
-	return p.Revision != 0 && (p.lost == ErrReplaced || !now.Continues(p.Position))
+func (p *checkpoint) isReplacedBy(now lineage.StoreRevision) bool {
+	return p.Revision != 0 && (p.lost == ErrReplaced || !now.Continues(p.StoreRevision))
 }
 
 // restart reads all keys, and passes them to Options.Apply.
-func (p *position) restart(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
+func (p *checkpoint) restart(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
 	began := time.Now()
 	kvs, header, err := Read(ctx, store, o.Key, o.End, store.BackgroundTimeout(o.Timeout))
 	if err == nil && len(kvs) == 0 && o.End != "" && !lineageID.IsZero() {
@@ -35,14 +35,14 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, li
 	if err != nil {
 		return err
 	}
-	now := lineage.PositionOf(header, lineageID)
+	now := lineage.StoreRevisionOf(header, lineageID)
 	reset := ResetTo(kvs, header.Revision)
 	reset.Header, reset.Lineage, reset.Replaced = header, lineageID, p.isReplacedBy(now)
 	if err := o.Apply(reset); err != nil {
 		return stop{err}
 	}
 	o.Current(began)
-	*p = position{Position: now}
+	*p = checkpoint{StoreRevision: now}
 	return nil
 }
 
@@ -55,13 +55,13 @@ func confirmLineage(ctx context.Context, store coord.Store, o Options, expected 
 	return err
 }
 
-// resume keeps the position if it is valid in the store, and otherwise calls Options.Load.
-func (p *position) resume(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
+// resume keeps the checkpoint if it is valid in the store, and otherwise calls Options.Load.
+func (p *checkpoint) resume(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
 	header, err := currentHeader(ctx, store, o)
 	if err != nil {
 		return err
 	}
-	now := lineage.PositionOf(header, lineageID)
+	now := lineage.StoreRevisionOf(header, lineageID)
 	if p.isReplacedBy(now) {
 		p.lost = ErrReplaced
 	}
@@ -80,7 +80,7 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, lin
 		return stop{err}
 	}
 	now.Revision = min(loaded, now.Revision)
-	*p = position{Position: now, from: loaded + 1}
+	*p = checkpoint{StoreRevision: now, from: loaded + 1}
 	return nil
 }
 

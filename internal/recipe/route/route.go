@@ -1,10 +1,11 @@
-package coord
+package route
 
 import (
 	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 )
 
@@ -14,7 +15,7 @@ type Route struct {
 	Pattern string // an http.ServeMux pattern with a method: "PUT /api/v1/services/{name}/{id}"
 
 	// Serve returns a Response, nil for status 204, or any other value for status 200 with that value as JSON.
-	// Errors are an *Error, or have a gRPC status.
+	// Errors are a *coord.Error, or have a gRPC status.
 	Serve func(*Request) (any, error)
 
 	// Parameters are the wildcards of the pattern, and those that the query may contain. All others are rejected.
@@ -43,7 +44,7 @@ type Route struct {
 	Returns       any            // a value of the response's type; []byte for any bytes; nil if the status is 204
 	Headers       []Parameter    // headers of a successful response
 	Statuses      map[int]string // the meaning of each status that is specific to the route
-	Details       any            // a value of the type of Error.Details, if its errors have any
+	Details       any            // a value of the type of coord.Error.Details, if its errors have any
 	Permission    string         // what a caller needs, if Needs is nil; by default AnyUser
 	Consistency   Consistency    // by default Linearizable, or Write if the route changes something
 }
@@ -103,7 +104,7 @@ func (r *Route) CheckConditions(h http.Header) error {
 		// Caches ask for a response unless it has one of their ETags. That holds for a response without an ETag.
 		holds := name == IfNoneMatch && r.OnlyReads() && h.Get(name) != "*"
 		if h[name] != nil && !honored && !holds {
-			return Invalid(name, "is not supported for this request, which was not executed")
+			return coord.Invalid(name, "is not supported for this request, which was not executed")
 		}
 	}
 	return nil

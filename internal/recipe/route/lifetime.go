@@ -1,13 +1,15 @@
-package coord
+package route
 
 import (
 	"context"
 	"net/http"
 	"sync"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 // ErrStopping rejects work that a host which is shutting down could not finish.
-var ErrStopping = Errorf(http.StatusServiceUnavailable, "the server is shutting down")
+var ErrStopping = coord.Errorf(http.StatusServiceUnavailable, "the server is shutting down")
 
 // A Lifetime has the work of a Module that must finish before its Run returns. It is safe for concurrent use.
 type Lifetime struct {
