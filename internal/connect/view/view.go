@@ -169,16 +169,18 @@ func Read(
 	ctx context.Context, store coord.Store, key, end string, timeout time.Duration,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
 	err = Reread(func() (err error) {
-		kvs, header, err = read(ctx, store, key, end, timeout, 0)
+		kvs, header, err = ReadAtMost(ctx, store, key, end, timeout, 0)
 		return err
 	})
 	return kvs, header, err
 }
 
-// ErrTooLarge is returned for a range that exceeds the limit of a Polls.
+// ErrTooLarge is returned for a range that exceeds the limit of ReadAtMost.
 var ErrTooLarge = errors.New("the keys and values are too large")
 
-func read(
+// ReadAtMost is like Read, but returns ErrTooLarge once the keys and values exceed bytesMax, unless that is 0. It does not start
+// again after a compaction.
+func ReadAtMost(
 	ctx context.Context, store coord.Store, key, end string, timeout time.Duration, bytesMax int64,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
 	request := &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: knob.Apply(knob.ViewPage, int64(100))}

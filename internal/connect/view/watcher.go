@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -185,12 +186,20 @@ func (w *watcher) catchUp(ctx context.Context) error {
 	return w.apply(Update{Revision: w.target.store.Revision})
 }
 
+// NewerThan returns a request for one key of a range that has changed after a revision, and for the number of all its keys.
+func NewerThan(key, end string, revision int64) *pb.RangeRequest {
+	return &pb.RangeRequest{
+		Key: []byte(key), RangeEnd: []byte(end), Limit: 1, KeysOnly: true,
+		MinModRevision: min(revision, math.MaxInt64-1) + 1,
+	}
+}
+
 // isUnchanged reports whether the range has the same keys at two revisions. If no key is newer than the first, only a
 // deletion can make them differ, and that changes their number.
 func (w *watcher) isUnchanged(ctx context.Context, since, until int64) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.options.Timeout)
 	defer cancel()
-	newer := subject{key: w.options.Key, end: w.options.End}.newerThan(since)
+	newer := NewerThan(w.options.Key, w.options.End, since)
 	newer.Revision = until
 	now, err := w.store.KV.Range(ctx, newer)
 	if err != nil || len(now.Kvs) > 0 {

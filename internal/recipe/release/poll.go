@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/longpoll"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -83,8 +84,8 @@ func parseVersion(text string) (v version, err error) {
 // Like a Subscriber, it chooses content with state.decide. What a Subscriber remembers between attempts travels in the version
 // instead, because any member may receive the next poll.
 type Polls struct {
-	ranges   *view.Polls[polledRange]
-	changes  *view.Results[map[string][]byte]
+	ranges   *longpoll.Polls[polledRange]
+	changes  *longpoll.Results[map[string][]byte]
 	bytesMax int64
 
 	created time.Time
@@ -113,7 +114,7 @@ func newPolledRange(_ string, kvs []*mvccpb.KeyValue) polledRange {
 // NewPolls returns the Polls of a host. bytesMax limits the keys and values of a folder, and those of a candidate.
 func NewPolls(host route.Host, bytesMax int64) *Polls {
 	return &Polls{
-		ranges: view.NewPolls(host, bytesMax, newPolledRange), changes: view.NewResults[map[string][]byte](), bytesMax: bytesMax,
+		ranges: longpoll.NewPolls(host, bytesMax, newPolledRange), changes: longpoll.NewResults[map[string][]byte](), bytesMax: bytesMax,
 		created: time.Now(),
 	}
 }
@@ -139,7 +140,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (_ Response, err erro
 	defer func() { group.visit.End(ctx, err) }()
 	hasCandidate := false // in the last pass
 	for {
-		folder, revision, err := ps.ranges.Do(ctx, f.Store, view.Poll{Key: f.Prefix, End: coord.PrefixEnd(f.Prefix)})
+		folder, revision, err := ps.ranges.Do(ctx, f.Store, longpoll.Poll{Key: f.Prefix, End: coord.PrefixEnd(f.Prefix)})
 		if err != nil {
 			return Response{}, err
 		}
@@ -346,7 +347,7 @@ func (ps *Polls) await(
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	for _, prefix := range []string{f.Prefix, f.key(stateKeys)} {
-		p := view.Poll{Key: prefix, End: coord.PrefixEnd(prefix), Since: since, Wait: wait}
+		p := longpoll.Poll{Key: prefix, End: coord.PrefixEnd(prefix), Since: since, Wait: wait}
 		wg.Go(func() { cancel(ps.ranges.Await(waiting, f.Store, p)) })
 	}
 	// The caller sends the report after the wait, so a renewal just before its end would be redundant.

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/longpoll"
 	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
@@ -30,8 +31,8 @@ type Module struct {
 	tried     chan struct{} // closed when the first attempt to load the catalog has ended
 	markTried func()
 
-	polls     *view.Polls[*Catalog] // for requests that the catalog cannot serve
-	responses *view.Results[encodedListing]
+	polls     *longpoll.Polls[*Catalog] // for requests that the catalog cannot serve
+	responses *longpoll.Results[encodedListing]
 
 	catalog Catalog
 	loaded  atomic.Bool
@@ -55,12 +56,12 @@ func New(host route.Host) *Module {
 	host.Store = coord.NewStore(coord.WithReserve(host.Store.Conn)) // urgent calls: DNS needs the catalog
 	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
 	m.markTried = sync.OnceFunc(func() { close(m.tried) })
-	m.polls = view.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) *Catalog {
+	m.polls = longpoll.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) *Catalog {
 		c := new(Catalog)
 		c.Apply(view.ResetTo(kvs, 0)) // revision 0: listFromStore sets the revision for each poll
 		return c
 	})
-	m.responses = view.NewResults[encodedListing]()
+	m.responses = longpoll.NewResults[encodedListing]()
 	m.registerMetrics()
 	return m
 }

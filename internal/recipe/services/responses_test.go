@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/longpoll"
 )
 
 func TestResponses_AreEncodedOncePerListAndVariant(t *testing.T) {
@@ -14,7 +14,7 @@ func TestResponses_AreEncodedOncePerListAndVariant(t *testing.T) {
 }
 
 func testResponses(t *testing.T) {
-	m := &Module{responses: view.NewResults[encodedListing]()}
+	m := &Module{responses: longpoll.NewResults[encodedListing]()}
 	var builds atomic.Int32
 	web, newer, db := &Service{Name: "web"}, &Service{Name: "web"}, &Service{Name: "db"}
 	for i, tt := range []struct {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
-	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/longpoll"
 	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/siblings"
 )
@@ -229,7 +229,7 @@ func (m *Module) list(r *route.Request, q query) (l listing, err error) {
 // listFromStore is list without the module's catalog.
 func (m *Module) listFromStore(r *route.Request, q query) (listing, error) {
 	key, end := Range(q.name)
-	catalog, revision, err := m.polls.Do(r.Context(), r.Store, view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait})
+	catalog, revision, err := m.polls.Do(r.Context(), r.Store, longpoll.Poll{Key: key, End: end, Since: q.since, Wait: q.wait})
 	if err != nil {
 		return listing{}, err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/longpoll"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/route"
 )
@@ -41,7 +42,7 @@ func (m Module) pollFolder(r *route.Request) (_ any, err error) {
 	if prefix == "" {
 		return nil, errNoPrefix
 	}
-	poll := view.Poll{Key: prefix, End: coord.PrefixEnd(prefix)}
+	poll := longpoll.Poll{Key: prefix, End: coord.PrefixEnd(prefix)}
 	if poll.Since, poll.Wait, err = r.LongPoll(); err != nil {
 		return nil, err
 	}
@@ -62,7 +63,7 @@ var emptyFolder = encodeFolder("", nil)
 
 // awaitFolder is Polls.Do, but withholds the empty folder of a store that has replaced the client's. It then waits for keys for
 // the rest of the time, so that a client that repeats the poll at once causes no load.
-func (m Module) awaitFolder(r *route.Request, poll view.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
+func (m Module) awaitFolder(r *route.Request, poll longpoll.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
 	deadline := time.Now().Add(poll.Wait)
 	fields, revision, err = m.polls.Do(r.Context(), r.Store, poll)
 	if err != nil || poll.Since == 0 || !bytes.Equal(fields, emptyFolder) {

@@ -15,9 +15,9 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
-	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/longpoll"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/ttl"
@@ -25,7 +25,7 @@ import (
 
 // Module is a route.Module.
 type Module struct {
-	polls         *view.Polls[[]byte]
+	polls         *longpoll.Polls[[]byte]
 	machines      *release.Polls
 	valueBytesMax int64
 	namespace     string
@@ -34,7 +34,7 @@ type Module struct {
 // New returns the module of a host.
 func New(host route.Host) Module {
 	return Module{
-		view.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax),
+		longpoll.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax),
 		int64(host.RequestBytesMax), host.Namespace,
 	}
 }

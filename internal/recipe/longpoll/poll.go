@@ -1,8 +1,8 @@
-package view
+// Package longpoll serves the long polls of members and proxies for a range of keys. The polls of one range share a watch and a result.
+package longpoll
 
 import (
 	"context"
-	"math"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
@@ -145,7 +146,7 @@ func (ps *Polls[T]) Await(ctx context.Context, store coord.Store, p Poll) error 
 // changed reports whether the keys differ from those at since, and returns the present revision. If no key is newer,
 // only a deletion can make them differ, and that changes their number.
 func (ps *Polls[T]) changed(ctx context.Context, store coord.Store, s subject, since int64) (int64, bool, error) {
-	now, err := ps.check(ctx, store, s.newerThan(since))
+	now, err := ps.check(ctx, store, view.NewerThan(s.key, s.end, since))
 	if err != nil || len(now.Kvs) > 0 {
 		return 0, true, err
 	}
@@ -155,14 +156,6 @@ func (ps *Polls[T]) changed(ctx context.Context, store coord.Store, s subject, s
 		return 0, true, nil
 	}
 	return now.Header.GetRevision(), then.GetCount() != now.Count, err
-}
-
-// newerThan requests one key that has changed after a revision, and the number of all keys.
-func (s subject) newerThan(revision int64) *pb.RangeRequest {
-	return &pb.RangeRequest{
-		Key: []byte(s.key), RangeEnd: []byte(s.end), Limit: 1, KeysOnly: true,
-		MinModRevision: min(revision, math.MaxInt64-1) + 1,
-	}
 }
 
 // check makes a small request. That runs on a goroutine of its own, because a gRPC call doubles the stack of its caller,
@@ -233,7 +226,7 @@ func (ps *Polls[T]) stop(s subject, w *sharedWatch) {
 // an error only if the user is at its quota.
 func firstEvent(ctx context.Context, store coord.Store, key, end string, from int64) (int64, error) {
 	stream, err := store.Watch.Watch(resume.RequireLeader(ctx))
-	create := createRequest(key, end, from)
+	create := &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end), StartRevision: from}
 	create.Fragment = true // the first event is enough
 	if err != nil || stream.Send(resume.Create(create)) != nil {
 		return 0, nil
@@ -266,7 +259,7 @@ func (ps *Polls[T]) current(ctx context.Context, store coord.Store, s subject) (
 		if own {
 			return r.value, r.revision, nil
 		}
-		now, err := ps.check(ctx, store, s.newerThan(r.revision))
+		now, err := ps.check(ctx, store, view.NewerThan(s.key, s.end, r.revision))
 		switch {
 		case err != nil:
 			return value, 0, err
@@ -282,7 +275,7 @@ func (ps *Polls[T]) current(ctx context.Context, store coord.Store, s subject) (
 // load reads the keys of a subject, and returns their result with its estimated size.
 func (ps *Polls[T]) load(ctx context.Context, store coord.Store, s subject) (r result[T], bytes int, err error) {
 	r.load = ps.loads.Add(1)
-	kvs, header, err := read(ctx, store, s.key, s.end, pollTimeout, ps.bytesMax)
+	kvs, header, err := view.ReadAtMost(ctx, store, s.key, s.end, pollTimeout, ps.bytesMax)
 	if err != nil {
 		return r, 0, err
 	}

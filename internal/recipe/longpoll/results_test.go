@@ -1,4 +1,4 @@
-package view
+package longpoll
 
 import (
 	"fmt"
