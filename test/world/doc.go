@@ -11,7 +11,7 @@
 // use TLS with certificates of half a minute. In another fifth, clients list an address at which a foreign cluster may start.
 //
 // Most runs lower some limits of package knob to a few events, keys or bytes, so that small data overflows queues, and is
-// read, sent and written in pieces. Others let a few clients count as a large fleet, or wait for their turns. The same package
+// read, sent and written in pieces. Others let a few clients count as a large fleet, or wait for admission slots. The same package
 // delays the loops of a member that is frozen or slow.
 //
 // A cutover moves all clients to a standby 100 ms away, or 20 ms in planned work, by an orderly or a forced promotion, and then back.
