@@ -42,11 +42,8 @@ func (f *Fault) Error() string { return f.Text }
 
 // Of returns the fault that err is or wraps, or nil.
 func Of(err error) *Fault {
-	var f *Fault
-	if errors.As(err, &f) {
-		return f
-	}
-	return nil
+	f, _ := errors.AsType[*Fault](err)
+	return f
 }
 
 func row(code Code, text string) *Fault {

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -60,23 +61,48 @@ func CheckTxn(q *pb.TxnRequest, maxOps int) error {
 		return err
 	}
 	for _, branch := range [][]*pb.RequestOp{q.Success, q.Failure} {
-		if single(branch) {
-			continue // it cannot conflict with another operation
-		}
-		if _, err := writesOf(branch); err != nil {
+		if err := checkWrites(branch); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// single reports whether a branch is one operation other than a transaction.
-func single(ops []*pb.RequestOp) bool {
-	if len(ops) != 1 {
-		return false
+// fewOps is the length of a branch up to which comparing all pairs of operations is faster than writesOf.
+const fewOps = 8
+
+// checkWrites returns the error of writesOf. For the usual branches, it allocates nothing.
+func checkWrites(ops []*pb.RequestOp) error {
+	if len(ops) == 1 && isNested(ops[0]) {
+		nested := ops[0].GetRequestTxn()
+		return cmp.Or(checkWrites(nested.GetSuccess()), checkWrites(nested.GetFailure()))
 	}
-	_, nested := ops[0].Request.(*pb.RequestOp_RequestTxn)
-	return !nested
+	if len(ops) > fewOps || slices.ContainsFunc(ops, isNested) {
+		_, err := writesOf(ops)
+		return err
+	}
+	for _, op := range ops {
+		if put := op.GetRequestPut(); put != nil && writersOf(ops, put.Key) > 1 {
+			return fault.DuplicateKey
+		}
+	}
+	return nil
+}
+
+// writersOf counts the puts and deletions of a key.
+func writersOf(ops []*pb.RequestOp, key []byte) (n int) {
+	for _, op := range ops {
+		put, deletion := op.GetRequestPut(), op.GetRequestDeleteRange()
+		if (put != nil && bytes.Equal(put.Key, key)) || (deletion != nil && Span{Key: deletion.Key, End: deletion.RangeEnd}.Contains(key)) {
+			n++
+		}
+	}
+	return n
+}
+
+func isNested(op *pb.RequestOp) bool {
+	_, nested := op.Request.(*pb.RequestOp_RequestTxn)
+	return nested
 }
 
 func checkTxnOps(q *pb.TxnRequest, maxOps int) error {
@@ -130,7 +156,7 @@ func writesOf(ops []*pb.RequestOp) (writes, error) {
 	if len(ops) == 0 {
 		return w, nil
 	}
-	if single(ops) {
+	if len(ops) == 1 && !isNested(ops[0]) {
 		return w.add(ops[0])
 	}
 	var deletes spans

@@ -5,6 +5,7 @@ import (
 	"cmp"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/wire"
@@ -217,9 +218,7 @@ func (b *batch) do(op *pb.RequestOp) (*pb.ResponseOp, error) {
 		if err != nil || !b.needsOutcomes {
 			return nil, err
 		}
-		return &pb.ResponseOp{Response: &pb.ResponseOp_ResponsePut{ResponsePut: &pb.PutResponse{
-			Header: header(b.keys.View().Revision), PrevKv: prev,
-		}}}, nil
+		return putResponseOp(prev, b.keys.View().Revision), nil
 
 	case *pb.RequestOp_RequestDeleteRange:
 		response, err := b.doDelete(op.RequestDeleteRange)
@@ -236,6 +235,18 @@ func (b *batch) do(op *pb.RequestOp) (*pb.ResponseOp, error) {
 		return rangeResponse(op.RequestRange, b.keys.View())
 	}
 	panic("state: unknown operation in a transaction that was checked")
+}
+
+// putResponseOp returns the response to a put in a transaction. Its four parts share one allocation.
+func putResponseOp(prev *mvccpb.KeyValue, at Revision) *pb.ResponseOp {
+	r := new(struct {
+		op   pb.ResponseOp
+		kind pb.ResponseOp_ResponsePut
+		putResponse
+	})
+	r.header.Revision, r.response.Header, r.response.PrevKv = int64(at), &r.header, prev
+	r.op.Response, r.kind.ResponsePut = &r.kind, &r.response
+	return &r.op
 }
 
 func rangeResponse(q *pb.RangeRequest, v mvcc.View) (*pb.ResponseOp, error) {

@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 	"strings"
 
@@ -139,13 +138,7 @@ func (s *Set) Delete(rows Rows, id ID) *Set {
 	next := s.parts()
 	next.disown(id)
 	next.leases = next.leases.Without(Lease{ID: id})
-	below, rest := next.attachments.Split(Attachment{Lease: id})
-	if id == math.MaxInt64 {
-		rest = nil
-	} else {
-		_, rest = rest.Split(Attachment{Lease: id + 1})
-	}
-	next.attachments = ordered.Concat(below, rest)
+	next.attachments = next.attachments.WithoutRun(func(a Attachment) int { return cmp.Compare(a.Lease, id) })
 	return &next
 }
 
@@ -181,7 +174,7 @@ const (
 
 // rowKey encodes an id such that rows are in the order of ids, also of negative ones.
 func rowKey(id ID) []byte {
-	return binary.BigEndian.AppendUint64([]byte{table.Leases}, uint64(id)^1<<63)
+	return binary.BigEndian.AppendUint64(append(make([]byte, 0, rowKeyBytes), table.Leases), uint64(id)^1<<63)
 }
 
 func rowValue(l Lease) []byte {

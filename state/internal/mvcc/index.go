@@ -51,10 +51,14 @@ const (
 )
 
 // hashKey returns the shard of a key, and the hash that determines its slot.
-func (x *index) hashKey(key []byte) (uint64, uint32) {
-	h := maphash.Bytes(x.seed, key)
-	return h >> (64 - shardBits), uint32(h)
+func (x *index) hashKey(key []byte) (uint64, uint32) { return splitHash(maphash.Bytes(x.seed, key)) }
+
+// hashRecord is hashKey for the key of a record, which it does not copy.
+func (x *index) hashRecord(r *record) (uint64, uint32) {
+	return splitHash(maphash.String(x.seed, r.key()))
 }
+
+func splitHash(h uint64) (uint64, uint32) { return h >> (64 - shardBits), uint32(h) }
 
 func (x *index) find(key []byte) *record {
 	n, hash := x.hashKey(key)
@@ -79,7 +83,7 @@ func (x *index) find(key []byte) *record {
 
 // insert adds a record. The index must not contain its key.
 func (x *index) insert(r *record) {
-	n, hash := x.hashKey([]byte(r.key()))
+	n, hash := x.hashRecord(r)
 	s := &x.shards[n]
 	if table := s.slots.Load(); table == nil || 4*(s.used+1) > 3*len(*table) {
 		s.rebuild()
@@ -122,7 +126,7 @@ func (s *shard) rebuild() {
 }
 
 func (x *index) remove(r *record) {
-	n, hash := x.hashKey([]byte(r.key()))
+	n, hash := x.hashRecord(r)
 	shard := &x.shards[n]
 	table := *shard.slots.Load()
 	mask := uint32(len(table) - 1)

@@ -35,10 +35,8 @@ func (k spanKeys) each(visit func(*record, *version) bool) {
 	case k.ranked:
 		k.eachRanked(visit)
 	case k.span.one():
-		if r := s.index.find(k.span.Key); r != nil {
-			if x := s.alive(r, k.at); x != nil {
-				visit(r, x)
-			}
+		if h, exists := k.view.hitOf(k.span.Key, k.at); exists {
+			visit(h.record, h.version)
 		}
 	case k.view.root != nil:
 		end, open := string(k.span.End), k.span.open()

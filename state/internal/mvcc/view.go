@@ -80,6 +80,19 @@ func (v View) Ascend(from, to string) iter.Seq2[string, Pair] {
 	}
 }
 
+// First calls visit for the first keys in [from, to), at most limit of them, and returns the number of all. The view must not be
+// a result of At.
+func (v View) First(from, to string, limit int, visit func(key string, mod Revision)) (count int) {
+	must(v.Revision >= v.exactSince, "First reads the revision of its root")
+	first := rank(v.root, from)
+	count = max(0, rank(v.root, to)-first)
+	spanKeys{view: v, at: v.Revision, root: v.root, first: first, n: min(count, limit)}.eachRanked(func(r *record, x *version) bool {
+		visit(r.key(), x.main)
+		return true
+	})
+	return count
+}
+
 // Each yields the keys in a span and their pairs, in order. The keys are copies.
 func (v View) Each(span Span) iter.Seq2[[]byte, Pair] {
 	return func(yield func([]byte, Pair) bool) {
@@ -158,15 +171,11 @@ func (v View) collect(q *pb.RangeRequest, at Revision, admit func() error, most 
 		return nil, nil
 	}
 	if span.one() && !filtered(q) { // the common case: nothing to sort or to filter
-		r := v.store.index.find(q.Key)
-		if r == nil {
+		h, exists := v.hitOf(q.Key, at)
+		if !exists {
 			return nil, nil
 		}
-		x := v.store.alive(r, at)
-		if x == nil {
-			return nil, nil
-		}
-		pair, err := v.store.respond(v.store.rows, hit{r, x}, at, q.KeysOnly)
+		pair, err := v.store.respond(v.store.rows, h, at, q.KeysOnly)
 		response.Pairs, response.Count = [][]byte{pair}, 1
 		return nil, err
 	}
@@ -306,6 +315,14 @@ type hit struct {
 	version *version
 }
 
+// hitOf returns a key with its version, if it exists at a revision.
+func (v View) hitOf(key []byte, at Revision) (h hit, exists bool) {
+	if h.record = v.store.index.find(key); h.record != nil {
+		h.version = v.store.alive(h.record, at)
+	}
+	return h, h.version != nil
+}
+
 // meta returns the pair without its value. It does not read the table.
 func (h hit) meta() []byte {
 	x := h.version
@@ -406,6 +423,12 @@ func (v View) count(span Span, at Revision) int {
 // window returns the first keys of a span at a revision, at most limit of them unless that is
 // 0, and the number of all. If last is set, it returns the last keys in descending order.
 func (v View) window(span Span, at Revision, limit int, last bool) (hits []hit, count int) {
+	if span.one() {
+		if h, exists := v.hitOf(span.Key, at); exists {
+			return []hit{h}, 1
+		}
+		return nil, 0
+	}
 	keys := v.keysOf(span, at)
 	if keys.ranked {
 		count = keys.n

@@ -214,16 +214,13 @@ func (w *Writer) put(r *record, before *version, at Position, m meta, key, value
 // DeleteRange deletes the keys in a span and returns their number. It calls each for every
 // key before it deletes it.
 func (w *Writer) DeleteRange(span Span, each func(key string, p Pair) error) (int64, error) {
-	var found []*record
-	w.View().each(span, func(r *record, _ *version) bool {
-		found = append(found, r)
-		return true
-	})
-	for _, r := range found {
-		if err := each(r.key(), w.store.pair(r.head.Load(), w.store.writer.revision+1)); err != nil {
+	v := w.View()
+	found, _ := v.window(span, v.Revision, 0, false)
+	for _, h := range found {
+		if err := each(h.record.key(), w.store.pair(h.version, w.store.writer.revision+1)); err != nil {
 			return 0, err
 		}
-		w.delete(r)
+		w.delete(h.record)
 	}
 	return int64(len(found)), nil
 }

@@ -2,6 +2,8 @@
 // most of its memory with the old one. So a view can keep its set at no cost.
 package ordered
 
+import "cmp"
+
 // Element is an element of a set. Compare returns a negative number, 0 or a positive number.
 type Element[T any] interface{ Compare(T) int }
 
@@ -70,10 +72,10 @@ func link[T Element[T]](left *Set[T], item T, right *Set[T]) *Set[T] {
 	return join(left, item, right)
 }
 
-// Concat combines two sets. All elements of left are below those of right.
-func Concat[T Element[T]](left, right *Set[T]) *Set[T] {
-	if right == nil {
-		return left
+// concat combines two sets. All elements of left are below those of right.
+func concat[T Element[T]](left, right *Set[T]) *Set[T] {
+	if left == nil || right == nil {
+		return cmp.Or(left, right)
 	}
 	first := right
 	for first.left != nil {
@@ -137,17 +139,26 @@ func (n *Set[T]) Without(item T) *Set[T] {
 	return nil
 }
 
-// Split returns the elements below item, and all other elements.
-func (n *Set[T]) Split(item T) (below, rest *Set[T]) {
+// WithoutRun removes a run of consecutive elements. place returns 0 for those, a negative number for the elements below them, and
+// a positive one for the others.
+func (n *Set[T]) WithoutRun(place func(T) int) *Set[T] {
 	if n == nil {
-		return nil, nil
+		return nil
 	}
-	if item.Compare(n.item) <= 0 {
-		below, rest = n.left.Split(item)
-		return below, link(rest, n.item, n.right)
+	left, right, c := n.left, n.right, place(n.item)
+	if c >= 0 {
+		left = left.WithoutRun(place)
 	}
-	below, rest = n.right.Split(item)
-	return link(n.left, n.item, below), rest
+	if c <= 0 {
+		right = right.WithoutRun(place)
+	}
+	switch {
+	case c == 0:
+		return concat(left, right)
+	case left == n.left && right == n.right:
+		return n
+	}
+	return link(left, n.item, right)
 }
 
 // From calls visit for the elements that are not below item, in order, until it returns false.

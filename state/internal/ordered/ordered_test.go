@@ -54,14 +54,7 @@ func TestSet_MatchesSlice(t *testing.T) {
 		if got, ok := v.set.Find(x); ok != found || ok && got != x {
 			t.Fatalf("found %v %v of %v", got, ok, v.want)
 		}
-		below, rest := v.set.Split(x)
-		checkBalance(t, below)
-		checkBalance(t, rest)
-		if below.Len() != i || rest.Len() != len(v.want)-i {
-			t.Fatalf("split %v at %d into %d and %d", v.want, x, below.Len(), rest.Len())
-		}
-		var from []number
-		rest.Each(func(n number) bool { from = append(from, n); return true })
+		from := v.want[i:]
 		n := 0
 		whole := v.set.From(x, func(y number) bool { n++; return y == from[n-1] && n < 50 })
 		if want := min(50, len(from)); n != want || whole != (len(from) < 50) {
@@ -79,7 +72,10 @@ func TestSet_MatchesSlice(t *testing.T) {
 			}
 			next.set = v.set.Without(x)
 		case k < 19:
-			next.set = Concat(below, rest)
+			last := x + number(r.IntN(1<<r.IntN(9)))
+			place := func(y number) int { return int(y - min(max(y, x), last)) }
+			next.want, next.set = slices.DeleteFunc(next.want, func(y number) bool { return place(y) == 0 }), v.set.WithoutRun(place)
+			checkBalance(t, next.set)
 		default:
 			next.set = Build(next.want)
 		}
