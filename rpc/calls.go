@@ -43,7 +43,7 @@ func (c *conn) processHeaders(b *block) error {
 	case c.head == nil:
 		c.head = c.server.heads.read(b.fields)
 	case !c.head.equals(b.fields):
-		c.head = readHead(b.fields)
+		c.switchHead(b.fields)
 	}
 	h := c.head
 	bodyMissing := b.end && h.contentLength > 0

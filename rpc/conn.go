@@ -60,6 +60,7 @@ type conn struct {
 	decoder   hpack.Decoder
 	cache     []cachedBlock
 	head      *head       // headers of the last request
+	former    formerHead  // dropped when the reader is parked
 	batches   []openBatch // batches that have not been started yet
 
 	lastRead atomic.Int64 // when the client last sent something, in ns since opened

@@ -149,13 +149,17 @@ func (s *stream) metadata() metadata.MD {
 	if s.requestID == "" {
 		return s.head.md
 	}
+	if md := s.withID.Load(); md != nil {
+		return *md
+	}
 	md := maps.Clone(s.head.md)
 	md[requestid.Header] = append([]string{s.requestID}, md[requestid.Header]...)
+	s.withID.Store(&md)
 	return md
 }
 
 // Header returns the first value of a header field of the call. name is in lower case.
-// It copies the metadata only if ctx is derived from the context of a call with a request ID.
+// It copies the metadata, once for each call, only if ctx is derived from the context of a call with a request ID.
 func Header(ctx context.Context, name string) (value string, said bool) {
 	if s, ok := ctx.(*stream); ok && s.requestID != "" && name == requestid.Header {
 		return s.requestID, true
@@ -167,7 +171,7 @@ func Header(ctx context.Context, name string) (value string, said bool) {
 }
 
 // LastHeader returns the last value of a header field to which proxies append, or "".
-// It copies the metadata only if ctx is derived from the context of a call with a request ID.
+// It copies the metadata, once for each call, only if ctx is derived from the context of a call with a request ID.
 func LastHeader(ctx context.Context, name string) string {
 	values := headerValues(ctx, name)
 	if len(values) == 0 {

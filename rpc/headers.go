@@ -182,6 +182,22 @@ func (h *heads) read(fields []hpack.HeaderField) *head {
 	return first
 }
 
+// formerHead is the head that a connection has used before its current one, and the result of Caller for it.
+type formerHead struct {
+	head   *head
+	caller *caller
+}
+
+// switchHead sets the head of a request whose fields differ from those of the last one. Many clients alternate between two, for
+// example to lock and to unlock. c.mu is held.
+func (c *conn) switchHead(fields []hpack.HeaderField) {
+	next := c.former
+	if !next.head.equals(fields) {
+		next = formerHead{head: readHead(fields)}
+	}
+	c.former, c.head = formerHead{c.head, c.caller.Swap(next.caller)}, next.head
+}
+
 // readHead interprets all fields but path, timeout and request ID.
 func readHead(fields []hpack.HeaderField) *head {
 	h := &head{

@@ -196,7 +196,7 @@ func (c *conn) park(err error) bool {
 	if !c.closing { // a closing connection keeps its linger deadline
 		c.nc.SetReadDeadline(time.Time{})
 	}
-	c.parked = true
+	c.parked, c.former = true, formerHead{}
 	return true
 }
 

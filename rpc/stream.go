@@ -3,6 +3,7 @@ package rpc
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -25,6 +26,8 @@ type stream struct {
 	ending ending
 	kept   any     // see Keep
 	caller *caller // see Caller
+
+	withID atomic.Pointer[metadata.MD] // the result of metadata, once it is needed
 
 	// Guarded by c.mu.
 	closed       bool // nothing can be sent or received any more

@@ -24,12 +24,13 @@ type prelude struct {
 	err      error
 }
 
-// sendAfter proposes a command that was admitted, after its prelude.
-func (ws *Writes) sendAfter(ctx context.Context, p *prelude, command []byte) (state.Outcome, error) {
+// sendAfter proposes a command that was admitted, after its prelude. The checks of the prelude use the context of the call, which
+// knows its client and headers without a search.
+func (ws *Writes) sendAfter(call, ctx context.Context, p *prelude, command []byte) (state.Outcome, error) {
 	group, canGroup := ws.backend.(groupProposer)
 	p.mayWait, p.isPrelude = true, true
 	defer ws.release(&p.Write)
-	if !canGroup || ws.admit(ctx, &p.Write) != nil || p.full {
+	if !canGroup || ws.admit(call, &p.Write) != nil || p.full {
 		return ws.backend.Propose(ctx, command)
 	}
 	encoded, err := p.command.Append(nil)

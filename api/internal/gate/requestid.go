@@ -93,12 +93,17 @@ func reportHonored(ctx context.Context, repeated bool) {
 	if id, _ := rpc.Header(ctx, requestid.Header); !requestid.Chosen(id) {
 		return
 	}
-	result := requestid.Executed
+	header := executedHeader
 	if repeated {
-		result = requestid.Repeated
+		header = repeatedHeader
 	}
-	_ = grpc.SetHeader(ctx, metadata.Pairs(requestid.ResultHeader, result)) // the client may have left
+	_ = grpc.SetHeader(ctx, header) // the client may have left
 }
+
+var (
+	executedHeader = metadata.Pairs(requestid.ResultHeader, requestid.Executed)
+	repeatedHeader = metadata.Pairs(requestid.ResultHeader, requestid.Repeated)
+)
 
 func (r *RequestIDs) sample() *recordsSample {
 	now := time.Now()

@@ -98,6 +98,7 @@ func (ws *Writes) propose(ctx context.Context, w *Write) (out state.Outcome, err
 
 // send proposes a write that was admitted.
 func (ws *Writes) send(ctx context.Context, w *Write) (state.Outcome, error) {
+	call := ctx
 	if w.waited || w.held.work > 0 || w.held.memory != nil {
 		// It counts until it is applied. Otherwise a client that cancels could fill the log.
 		ctx = context.WithoutCancel(ctx)
@@ -114,7 +115,7 @@ func (ws *Writes) send(ctx context.Context, w *Write) (state.Outcome, error) {
 	}
 	if p := w.prelude; p != nil && !w.full {
 		w.prelude = nil // a second call repeats a write that was applied
-		out, err := ws.sendAfter(ctx, p, command)
+		out, err := ws.sendAfter(call, ctx, p, command)
 		return out, ws.limiter.fromBackend(err)
 	}
 	out, err := ws.backend.Propose(ctx, command)
