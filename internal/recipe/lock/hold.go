@@ -9,7 +9,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/view"
@@ -26,7 +25,6 @@ type Held struct {
 	Grant
 	*tenure.Tenure
 	store coord.Store
-	drop  func() // removes the lease from the client's heartbeats
 }
 
 // Hold acquires a lock, and renews it until Release. ctx limits only the wait.
@@ -37,19 +35,7 @@ func Hold(ctx context.Context, s coord.Store, r Request) (*Held, error) {
 	}
 	h := &Held{Grant: g, store: s}
 	h.Tenure = tenure.Keep(g.TTL, g.Renewed, h.renew, h.watch)
-	lease := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{g.Lease}}}, Period: h.Period(), TTL: g.TTL, Renewed: g.Renewed}
-	h.drop = s.Holdings.Add(lease, func(r heartbeat.Result) {
-		if r.Intact { // otherwise the tenure's next renewal finds the cause
-			h.Confirm(r.Sent)
-		}
-	})
 	return h, nil
-}
-
-// Close stops the renewals.
-func (h *Held) Close() {
-	h.drop()
-	h.Tenure.Close()
 }
 
 func (h *Held) renew(ctx context.Context) error {
@@ -60,14 +46,16 @@ func (h *Held) renew(ctx context.Context) error {
 	return err
 }
 
-// watchDelay is the time after which a holder begins to watch its entry. A lock that is released sooner costs no read and no watch.
-const watchDelay = 50 * time.Millisecond
-
-// watch returns when the entry is gone, or when ctx ends.
-func (h *Held) watch(ctx context.Context) {
-	if !pause.For(ctx, watchDelay) {
-		return
-	}
+// watch returns when the entry is gone, or when ctx ends. Until then, the client's heartbeats renew the lease. A lock that is released
+// within tenure.StartDelay costs neither.
+func (h *Held) watch(ctx context.Context, t *tenure.Tenure) {
+	lease := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{h.Lease}}}, Period: t.Period(), TTL: h.TTL, Renewed: h.Renewed}
+	drop := h.store.Holdings.Add(lease, func(r heartbeat.Result) {
+		if r.Intact { // otherwise the tenure's next renewal finds the cause
+			t.Confirm(r.Sent)
+		}
+	})
+	defer drop()
 	_ = view.Follow(ctx, h.store, view.Options{
 		Key: h.Key, Timeout: callTimeout,
 		Failed: func(error) error { return nil }, // renewals decide whether an outage ends the tenure

@@ -73,7 +73,7 @@ func TestHold_NoticesADeletionAtOnce(t *testing.T) {
 	for _, revoked := range []bool{false, true} {
 		withStore(t, func(t *testing.T, s *memstore.Store) {
 			h := hold(t, s.Store, Request{Name: "l"})
-			time.Sleep(watchDelay)
+			time.Sleep(tenure.StartDelay)
 			s.Write(kv.Put(h.Key, []byte("proclaimed"), h.Lease))
 			synctest.Wait()
 			if h.Err() != nil {
@@ -99,7 +99,7 @@ func TestHold_NoticesADeletionThatPrecedesItsWatch(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
 		h := hold(t, s.Store, Request{Name: "l"})
 		s.Write(kv.Delete(h.Key))
-		time.Sleep(watchDelay)
+		time.Sleep(tenure.StartDelay)
 		synctest.Wait()
 		if !errors.Is(h.Err(), tenure.ErrGone) {
 			t.Error(h.Err())

@@ -32,6 +32,10 @@ import (
 // GraceMax is the longest time that a holder gets to stop.
 const GraceMax = 3 * time.Second
 
+// StartDelay is the time after which a tenure starts its goroutines, and with them its watch. Most locks and jobs end sooner, and
+// then cost only a timer.
+const StartDelay = 50 * time.Millisecond
+
 // The causes of a loss.
 var (
 	ErrExpiring = errors.New("its session expired")
@@ -45,6 +49,7 @@ type Tenure struct {
 	ttl      time.Duration
 	lost     context.Context
 	lose     context.CancelCauseFunc
+	start    *time.Timer // see StartDelay
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 	extended chan struct{}
@@ -59,31 +64,36 @@ type Tenure struct {
 
 // Keep starts to renew a lease whose last confirmed renewal was sent at the time renewed. renew returns
 // ErrGone if the lease has ended; other errors are retried. Calls of renew overlap, so that one that hangs
-// does not delay the next. watch may be nil; otherwise it returns when the lease has ended, or with its
-// context. The caller must call Close.
+// does not delay the next. watch may be nil; otherwise it is called after StartDelay, and returns when the
+// lease has ended, or with its context. The caller must call Close.
 func Keep(
-	ttl time.Duration, renewed time.Time, renew func(context.Context) error, watch func(context.Context),
+	ttl time.Duration, renewed time.Time, renew func(context.Context) error, watch func(context.Context, *Tenure),
 ) *Tenure {
 	t := &Tenure{ttl: ttl, extended: make(chan struct{}, 1)}
 	t.mu.renewed = renewed
 	t.lost, t.lose = context.WithCancelCause(context.Background())
 	ctx, stop := context.WithCancel(context.Background())
 	t.stop = stop
-	t.running.Go(func() { t.run(ctx, renew) })
-	if watch != nil {
-		t.running.Go(func() {
-			watch(ctx)
-			if ctx.Err() == nil {
-				t.lose(ErrGone)
-			}
-		})
-	}
+	firstRenewal := time.Now().Add(t.Period())
+	t.running.Add(1)
+	t.start = time.AfterFunc(min(StartDelay, t.Period(), time.Until(t.stopTime())), func() {
+		defer t.running.Done()
+		if watch != nil {
+			t.running.Go(func() {
+				watch(ctx, t)
+				if ctx.Err() == nil {
+					t.lose(ErrGone)
+				}
+			})
+		}
+		t.run(ctx, firstRenewal, renew)
+	})
 	return t
 }
 
 // run keeps renewing after a loss: the lease may still exist, and then protects a holder that is stopping.
-func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
-	tick := time.NewTicker(t.Period())
+func (t *Tenure) run(ctx context.Context, firstRenewal time.Time, renew func(context.Context) error) {
+	tick := time.NewTimer(time.Until(firstRenewal))
 	defer tick.Stop()
 	for {
 		var expiring <-chan time.Time
@@ -95,6 +105,7 @@ func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
 			return
 		case <-expiring:
 		case <-tick.C:
+			tick.Reset(t.Period())
 			if t.isCarried() {
 				continue
 			}
@@ -208,5 +219,8 @@ func (t *Tenure) End(cause error) { t.lose(cause) }
 // Close stops the renewals.
 func (t *Tenure) Close() {
 	t.stop()
+	if t.start.Stop() {
+		t.running.Done()
+	}
 	t.running.Wait()
 }
