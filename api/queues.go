@@ -28,25 +28,30 @@ func (m queueMember) HasCommands(ctx context.Context) bool {
 	return supports() || (requestid.Chosen(id) && m.gate.Auth.CatchUp(ctx) && supports())
 }
 
-func (m queueMember) Enqueue(ctx context.Context, proposals []queue.Proposal, isBatch bool) error {
-	commands, parts := make([]*queuepb.EnqueueCommand, len(proposals)), make([]gate.Part, len(proposals))
-	for i, p := range proposals {
-		commands[i], parts[i] = p.Command, gate.Part{Command: p.Command, Request: p.Request, Index: p.Index}
+func (m queueMember) Enqueue(ctx context.Context, all []*queue.Submission, isBatch bool) error {
+	if isBatch {
+		return m.enqueueBatch(ctx, all)
 	}
-	outline := queueplan.EnqueueOutline(commands...)
-	if !isBatch {
-		p := &proposals[0]
-		r, err := m.writes.Propose(ctx, gate.QueueCommand{Kind: queueplan.EnqueueKind, Command: p.Command, Outline: outline, Request: p.Request})
-		if gate.IsQueueRefusal(err) {
-			p.Refusal, err = err, nil
-		}
-		p.Response, _ = r.(*queuepb.PutResponse)
-		return err
+	s := all[0]
+	r, err := m.writes.Propose(ctx, gate.QueueCommand{
+		Kind: queueplan.EnqueueKind, Command: s.Command, Outline: queueplan.EnqueueOutline(s.Command), Request: s.Request,
+	})
+	s.Added, _ = r.(*queuepb.PutResponse)
+	if s.Err = err; gate.IsQueueRefusal(err) {
+		return nil
 	}
-	err := m.writes.ProposeAll(ctx, queueplan.EnqueueKind, outline, parts)
+	return err
+}
+
+func (m queueMember) enqueueBatch(ctx context.Context, all []*queue.Submission) error {
+	commands, parts := make([]*queuepb.EnqueueCommand, len(all)), make([]gate.Part, len(all))
+	for i, s := range all {
+		commands[i], parts[i] = s.Command, gate.Part{Command: s.Command, Request: s.Request, Index: s.Index}
+	}
+	err := m.writes.ProposeAll(ctx, queueplan.EnqueueKind, queueplan.EnqueueOutline(commands...), parts)
 	for i, part := range parts {
-		proposals[i].Response, _ = part.Response.(*queuepb.PutResponse)
-		proposals[i].Refusal = part.Refusal
+		all[i].Added, _ = part.Response.(*queuepb.PutResponse)
+		all[i].Err = part.Refusal
 	}
 	return err
 }

@@ -94,33 +94,48 @@ func (b *batch) planned(txn *pb.TxnRequest) (Outcome, error) {
 
 // queueReader returns a reader of the keys with the permissions of a principal.
 func queueReader(keys mvcc.View, access Access) queueplan.Reader {
-	return func(ranges ...queueplan.Range) ([]queueplan.Result, error) {
-		results := make([]queueplan.Result, len(ranges))
-		for i, q := range ranges {
-			span, result := Span{Key: []byte(q.Key), End: []byte(q.End)}, &results[i]
-			if q.Key == q.End {
-				continue
-			}
-			if err := access.Read(span.Key, span.End); err != nil {
-				return nil, err
-			}
-			add := func(key string, p mvcc.Pair) bool {
-				result.Pairs = append(result.Pairs, queueplan.Pair{Key: key, Modified: int64(p.Mod), Value: p.Value})
-				return int64(len(result.Pairs)) < q.Limit
-			}
-			if q.End == "" {
-				if p := keys.Get(span.Key); p.Exists() {
-					result.Count = 1
-					add(q.Key, p)
-				}
-				continue
-			}
-			result.Count = int64(keys.Count(span))
-			if n := min(result.Count, q.Limit); n > 0 {
-				result.Pairs = make([]queueplan.Pair, 0, n)
-				keys.Ascend(q.Key, q.End)(add)
-			}
+	k := &queueKeys{keys: keys, access: access}
+	k.key, k.end = k.space[0][:0], k.space[1][:0]
+	return k.read
+}
+
+// queueKeys is the keys as a planner sees them.
+type queueKeys struct {
+	keys     mvcc.View
+	access   Access
+	key, end []byte      // buffers for the current range
+	space    [2][80]byte // their first memory, which suffices for most queues
+}
+
+func (k *queueKeys) read(ranges ...queueplan.Range) ([]queueplan.Result, error) {
+	results := make([]queueplan.Result, len(ranges))
+	for i, q := range ranges {
+		if q.Key == q.End {
+			continue
 		}
-		return results, nil
+		k.key, k.end = append(k.key[:0], q.Key...), append(k.end[:0], q.End...)
+		if err := k.access.Read(k.key, k.end); err != nil {
+			return nil, err
+		}
+		result := &results[i]
+		add := func(key string, mod Revision) {
+			if result.Pairs == nil {
+				result.Pairs = make([]queueplan.Pair, 0, q.Limit)
+			}
+			result.Pairs = append(result.Pairs, queueplan.Pair{Key: key, Modified: int64(mod), Source: k})
+		}
+		if q.End != "" {
+			result.Count = int64(k.keys.First(q.Key, q.End, int(q.Limit), add))
+		} else if p := k.keys.Get(k.key); p.Exists() {
+			result.Count = 1
+			add(q.Key, p.Mod)
+		}
 	}
+	return results, nil
+}
+
+// ValueOf implements queueplan.Source.
+func (k *queueKeys) ValueOf(key string) ([]byte, error) {
+	k.key = append(k.key[:0], key...)
+	return k.keys.Get(k.key).Value()
 }

@@ -93,9 +93,11 @@ func (m *Module) PutBatch(ctx context.Context, c Caller, name string, jobs []*qu
 	return outcomes, nil
 }
 
-// isRefusal reports whether an error says that a job was not added, and that repeating the request at once would not help.
-func isRefusal(err error) bool {
-	status := coord.HTTPStatusOf(err)
+func isRefusal(err error) bool { return IsRefusal(coord.HTTPStatusOf(err)) }
+
+// IsRefusal reports whether the HTTP status of a failed attempt says that it has added no job, and that repeating it at once would not
+// help. After any other failure, jobs may have been added.
+func IsRefusal(status int) bool {
 	return status == http.StatusInsufficientStorage || (status >= 400 && status < 500 && status != http.StatusRequestTimeout && status != 499)
 }
 

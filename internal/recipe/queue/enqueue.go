@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/rules/queueplan"
 )
 
@@ -69,29 +70,30 @@ func (m *Module) Put(ctx context.Context, c Caller, name string, job *queuepb.Jo
 	return added, cmp.Or(header[requestid.ResultHeader]...), err
 }
 
-// A submission is a job on its way through add.
-type submission struct {
-	index   int // in its request
+// A Submission is a job on its way through add.
+type Submission struct {
 	job     *queuepb.Job
-	command *queuepb.EnqueueCommand
+	Index   int    // in its request
+	Request []byte // equal for the attempts of one request; nil unless that has an ID
+	Command *queuepb.EnqueueCommand
 
-	added *queuepb.PutResponse
-	err   error // why it was not added
+	Added *queuepb.PutResponse
+	Err   error // why it was not added
 }
 
 // An executor has the commands of submissions executed in their order, by the state machine or by this host, and sets their results. An
 // error concerns all of them.
-type executor func(context.Context, Caller, []*submission) error
+type executor func(context.Context, Caller, []*Submission) error
 
 // add turns jobs into commands, and has them executed. hasID says that the execution recognizes a repetition of the request. Afterwards,
 // each submission has a result.
-func (q *queue) add(ctx context.Context, c Caller, all []*submission, hasID bool, execute executor) {
+func (q *queue) add(ctx context.Context, c Caller, all []*Submission, hasID bool, execute executor) {
 	pending := all
 	rejection := q.module.space.check(ctx, c.Store)
 	if rejection == nil {
 		rejection = q.producerLeases.retry(func() (err error) {
 			for _, s := range pending {
-				if s.command, err = q.enqueueCommand(ctx, c, s.job); err != nil {
+				if s.Command, err = q.enqueueCommand(ctx, c, s.job); err != nil {
 					return err
 				}
 			}
@@ -99,7 +101,7 @@ func (q *queue) add(ctx context.Context, c Caller, all []*submission, hasID bool
 				return err
 			}
 			if pending = failedWith(pending, queueplan.ErrLeaseGone); len(pending) > 0 {
-				return pending[0].err
+				return pending[0].Err
 			}
 			return nil
 		})
@@ -112,12 +114,12 @@ func (q *queue) add(ctx context.Context, c Caller, all []*submission, hasID bool
 
 	// A duplicate or a repetition needs no space.
 	fail(pending, rejection)
-	known := slices.DeleteFunc(slices.Clone(pending), func(s *submission) bool { return len(s.job.Key) == 0 && !hasID })
+	known := slices.DeleteFunc(slices.Clone(pending), func(s *Submission) bool { return len(s.job.Key) == 0 && !hasID })
 	if len(known) == 0 {
 		return
 	}
 	for _, s := range known {
-		s.command = &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: &queuepb.Job{Key: s.job.Key}, OnlyKnown: true}
+		s.Command = &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: &queuepb.Job{Key: s.job.Key}, OnlyKnown: true}
 	}
 	if err := execute(ctx, c, known); err != nil {
 		fail(known, err)
@@ -125,18 +127,18 @@ func (q *queue) add(ctx context.Context, c Caller, all []*submission, hasID bool
 	fail(failedWith(known, queueplan.ErrUnknown), rejection)
 }
 
-func failedWith(all []*submission, refusal error) (some []*submission) {
+func failedWith(all []*Submission, refusal error) (some []*Submission) {
 	for _, s := range all {
-		if s.err != nil && coord.Is(s.err, refusal) {
+		if s.Err != nil && coord.Is(s.Err, refusal) {
 			some = append(some, s)
 		}
 	}
 	return some
 }
 
-func fail(all []*submission, err error) {
+func fail(all []*Submission, err error) {
 	for _, s := range all {
-		s.added, s.err = nil, err
+		s.Added, s.Err = nil, err
 	}
 }
 
@@ -154,7 +156,7 @@ func (q *queue) enqueueCommand(ctx context.Context, c Caller, job *queuepb.Job) 
 }
 
 // explainFull replaces the errors of jobs that have found the queue at their limit.
-func (q *queue) explainFull(ctx context.Context, store coord.Store, refused []*submission) {
+func (q *queue) explainFull(ctx context.Context, store coord.Store, refused []*Submission) {
 	if len(refused) == 0 {
 		return
 	}
@@ -168,8 +170,17 @@ func (q *queue) explainFull(ctx context.Context, store coord.Store, refused []*s
 		full := coord.Errorf(http.StatusTooManyRequests, "the queue %q is full: it has %d jobs, of which %d are dead, "+
 			"and its limit is %d; add workers, or discard dead jobs", q.name, max(limit, counts[0].Count+counts[1].Count), counts[1].Count, limit)
 		full.Exceeded = "queue-length"
-		s.err = full
+		s.Err = full
 	}
+}
+
+// CheckPut is CheckJob for a job with a key. Its error is the one with which the route would reject the job.
+func CheckPut(job *queuepb.Job) error {
+	if CheckJob(job) == nil {
+		return nil
+	}
+	_, err := ParsePut(FormatPut(job))
+	return cmp.Or(err, route.TooLarge(JobBytesMax))
 }
 
 // CheckJob returns an error unless a job is within the limits, and has all its options set.

@@ -31,15 +31,15 @@ type (
 
 // raceToAdd appends a job. It races with other hosts until it succeeds.
 func (q *queue) raceToAdd(ctx context.Context, c Caller, job *queuepb.Job) (Added, error) {
-	s := &submission{job: job}
-	q.add(ctx, c, []*submission{s}, false, func(ctx context.Context, c Caller, _ []*submission) error {
-		s.added, s.err = q.race.enqueues.do(ctx, c, s.command)
-		if coord.Is(s.err, queueplan.ErrFull) || coord.Is(s.err, queueplan.ErrUnknown) {
+	s := &Submission{job: job}
+	q.add(ctx, c, []*Submission{s}, false, func(ctx context.Context, c Caller, _ []*Submission) error {
+		s.Added, s.Err = q.race.enqueues.do(ctx, c, s.Command)
+		if coord.Is(s.Err, queueplan.ErrFull) || coord.Is(s.Err, queueplan.ErrUnknown) {
 			return nil
 		}
-		return s.err
+		return s.Err
 	})
-	return Added{ID: s.added.GetId(), Duplicate: s.added.GetDuplicate()}, s.err
+	return Added{ID: s.Added.GetId(), Duplicate: s.Added.GetDuplicate()}, s.Err
 }
 
 // enqueueRound adds the jobs of the first caller that fit into one transaction.
@@ -156,13 +156,18 @@ func readerOf(ctx context.Context, s coord.Store) queueplan.Reader {
 		for i, r := range responses {
 			results[i].Count = r.Count
 			for _, pair := range r.Kvs {
-				value := func() ([]byte, error) { return pair.Value, nil }
-				results[i].Pairs = append(results[i].Pairs, queueplan.Pair{Key: string(pair.Key), Modified: pair.ModRevision, Value: value})
+				planned := queueplan.Pair{Key: string(pair.Key), Modified: pair.ModRevision, Source: receivedValue(pair.Value)}
+				results[i].Pairs = append(results[i].Pairs, planned)
 			}
 		}
 		return results, err
 	}
 }
+
+// receivedValue is the queueplan.Source of one pair.
+type receivedValue []byte
+
+func (v receivedValue) ValueOf(string) ([]byte, error) { return v, nil }
 
 func opOf(r queueplan.Range) kv.Op {
 	return kv.Range(&pb.RangeRequest{Key: []byte(r.Key), RangeEnd: []byte(r.End), Limit: r.Limit, CountOnly: r.Limit == 0, KeysOnly: r.KeysOnly})

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/rules/queueplan"
+	"github.com/kvorum/kvorum/rpc"
 )
 
 const namespaceBytesMax = 4 << 10
@@ -27,9 +27,9 @@ type Member interface {
 	// HasCommands reports whether the state machine executes the commands of queues.
 	HasCommands(context.Context) bool
 
-	// Enqueue proposes commands in one entry, and sets their results. An error concerns all of them. In a batch, each has its own
-	// request ID; see requestid.OfPart.
-	Enqueue(ctx context.Context, proposals []Proposal, isBatch bool) error
+	// Enqueue proposes the commands of submissions in one entry, and sets their results. An error concerns all of them. In a batch,
+	// each has its own request ID; see requestid.OfPart.
+	Enqueue(ctx context.Context, all []*Submission, isBatch bool) error
 
 	// Claim proposes a command.
 	Claim(context.Context, *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error)
@@ -44,16 +44,6 @@ type Member interface {
 
 	// LeasedKeys returns the keys that are attached to the leases of queues, as a linearizable read would. It needs no client.
 	LeasedKeys(context.Context) (iter.Seq[string], error)
-}
-
-// A Proposal is a command for Member.Enqueue, with its result.
-type Proposal struct {
-	Command *queuepb.EnqueueCommand
-	Index   int    // of its job in the request
-	Request []byte // equal for the attempts of one request
-
-	Response *queuepb.PutResponse
-	Refusal  error
 }
 
 // LeaseEpoch changes whenever the TTLs of leases may have started again. It is zero unless the member leads a cluster that accepts writes.
@@ -97,25 +87,15 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	if !s.Module.member.HasCommands(ctx) {
 		return nil, errEarlierFormat
 	}
-	all := make([]*submission, len(jobs))
+	all, hasID := make([]*Submission, len(jobs)), headerOf(ctx, requestid.Header) != ""
 	for i, job := range jobs {
-		all[i] = &submission{index: i, job: job}
+		all[i] = &Submission{Index: i, job: job}
+		if hasID {
+			all[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job}) // it has no text that could be invalid
+		}
 	}
-	hasID := headerOf(ctx, requestid.Header) != ""
-	q.add(ctx, c, all, hasID, func(ctx context.Context, _ Caller, some []*submission) error {
-		proposals := make([]Proposal, len(some))
-		for i, one := range some {
-			proposals[i] = Proposal{Command: one.command, Index: one.index}
-			if hasID {
-				// It has no text that could be invalid.
-				proposals[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: one.job})
-			}
-		}
-		err := s.Module.member.Enqueue(ctx, proposals, isBatch)
-		for i, one := range some {
-			one.added, one.err = proposals[i].Response, proposals[i].Refusal
-		}
-		return err
+	q.add(ctx, c, all, hasID, func(ctx context.Context, _ Caller, some []*Submission) error {
+		return s.Module.member.Enqueue(ctx, some, isBatch)
 	})
 	if isBatch {
 		return batchResponseOf(all)
@@ -123,23 +103,27 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	return responseOf(all[0])
 }
 
-func responseOf(s *submission) (*queuepb.PutResponse, error) {
-	if e, ok := errors.AsType[*coord.Error](s.err); ok {
+func responseOf(s *Submission) (*queuepb.PutResponse, error) {
+	if e, ok := errors.AsType[*coord.Error](s.Err); ok {
 		return &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}}, nil
 	}
-	if coord.Is(s.err, fault.RequestIDReused) {
+	if coord.Is(s.Err, fault.RequestIDReused) {
 		// The first attempt may have been made in an earlier format. Only putOnce can continue it, or tell that it was another request.
 		return nil, errEarlierFormat
 	}
-	return s.added, coord.StatusOf(s.err).Err()
+	return s.Added, coord.StatusOf(s.Err).Err()
 }
 
-// batchResponseOf returns an error if the call should be repeated, or if it has added nothing for a reason such as a missing permission.
-func batchResponseOf(all []*submission) (*queuepb.PutResponse, error) {
-	response, isPartial := new(queuepb.PutResponse), slices.ContainsFunc(all, func(s *submission) bool { return s.err == nil })
+// batchResponseOf returns an error if the fate of any job is unknown, or if the call has added nothing for a reason such as a missing
+// permission. Clients tell these apart with IsRefusal, so the first kind takes precedence.
+func batchResponseOf(all []*Submission) (*queuepb.PutResponse, error) {
+	if i := slices.IndexFunc(all, func(s *Submission) bool { return s.Err != nil && !isRefusal(s.Err) }); i >= 0 {
+		return nil, coord.StatusOf(all[i].Err).Err()
+	}
+	response, isPartial := new(queuepb.PutResponse), slices.ContainsFunc(all, func(s *Submission) bool { return s.Err == nil })
 	for _, s := range all {
 		result, err := responseOf(s)
-		if err != nil && (!isRefusal(err) || !isPartial) {
+		if err != nil && (!isPartial || LacksService(err)) {
 			return nil, err
 		} else if err != nil {
 			result = &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(coord.HTTPStatusOf(err)), Message: coord.StatusOf(err).Message()}}
@@ -254,7 +238,8 @@ func (s Service) open(ctx context.Context, namespace []byte, name string, checks
 }
 
 func headerOf(ctx context.Context, name string) string {
-	return requestid.FromHTTP(cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...))
+	value, _ := rpc.Header(ctx, name)
+	return requestid.FromHTTP(value)
 }
 
 // checkKnown rejects the fields of a later version, which would otherwise be dropped.

@@ -74,12 +74,12 @@ func commandOf(ctx context.Context, kind state.Kind, m proto.Message, request []
 	return c
 }
 
-func (m storeMember) Enqueue(ctx context.Context, proposals []Proposal, _ bool) error {
-	p := &proposals[0] // test/queues covers batches
+func (m storeMember) Enqueue(ctx context.Context, all []*Submission, _ bool) error {
+	p := all[0] // test/queues covers batches
 	r, err := m.store.Propose(commandOf(ctx, queueplan.EnqueueKind, p.Command, p.Request))
-	p.Response, _ = r.(*queuepb.PutResponse)
-	if err == queueplan.ErrFull || err == queueplan.ErrUnknown || err == queueplan.ErrLeaseGone {
-		p.Refusal, err = err, nil
+	p.Added, _ = r.(*queuepb.PutResponse)
+	if p.Err = err; err == queueplan.ErrFull || err == queueplan.ErrUnknown || err == queueplan.ErrLeaseGone {
+		return nil
 	}
 	return err
 }
@@ -195,6 +195,14 @@ func (c client) take(how Take, id int64) *Claim {
 		c.t.Fatalf("took %+v, want job %d", claim, id)
 	}
 	return claim
+}
+
+// claimedJob returns the oldest job that has a claim.
+func (c client) claimedJob() Job {
+	c.t.Helper()
+	page, err := Claimed(c.t.Context(), c.store.Store, name, 0)
+	c.check(err)
+	return page.Jobs[0]
 }
 
 // takeAfter requires that a job becomes free after a time. Shared leases may add a second.

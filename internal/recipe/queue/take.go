@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
-	"strconv"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -30,10 +29,11 @@ type Take struct {
 
 // Claim is a job that a worker has taken.
 type Claim struct {
-	Job
-	Body    []byte
-	Receipt Receipt
-	Began   time.Time // the claim lasts for its TTL from this time, at least
+	ID       int64
+	Attempts int // including this one
+	Body     []byte
+	Receipt  Receipt
+	Began    time.Time // the claim lasts for its TTL from this time, at least
 
 	result string // the value of requestid.ResultHeader, if the take's ID was honored
 }
@@ -109,12 +109,7 @@ func (m *Module) takeUnmarked(ctx context.Context, c Caller, name string, t Take
 }
 
 // stepID returns the request ID of a command of a take. It needs no position: at worst, a late attempt claims another job.
-func stepID(id string, step int) RequestID {
-	if id == "" {
-		return RequestID{}
-	}
-	return RequestID{Text: id + "#" + strconv.Itoa(step)}
-}
+func stepID(id string, step int) RequestID { return RequestID{Text: requestid.OfPart(id, step)} }
 
 // hasClaimed reports whether a take with an ID has executed a command.
 func (q *queue) hasClaimed(ctx context.Context, s coord.Store, id string) (bool, error) {
@@ -166,7 +161,7 @@ func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ..
 			return nil, r, err
 		}
 	}
-	claim := &Claim{Job: jobOf(receipt.ID, granted.Job), Body: granted.Body, Receipt: receipt, Began: began}
+	claim := &Claim{ID: receipt.ID, Attempts: int(queueplan.ParseRecord(granted.Job).Attempts), Body: granted.Body, Receipt: receipt, Began: began}
 	switch {
 	case id.Text == "":
 	case r.Repeated:

@@ -30,8 +30,8 @@ func TestTake_DeliversBytesInOrder(t *testing.T) {
 		}
 		for i, text := range bodies {
 			got := c.take(Take{Worker: "w"}, int64(i+1))
-			if string(got.Body) != text || got.Size != len(text) || got.Attempts != 1 || got.Worker != "w" {
-				t.Errorf("%+v", got)
+			if job := c.claimedJob(); string(got.Body) != text || job.Size != len(text) || got.Attempts != 1 || job.Worker != "w" {
+				t.Errorf("%+v, %+v", got, job)
 			}
 			c.check(c.acknowledge(got))
 		}
@@ -141,8 +141,8 @@ func TestTake_ToleratesKeysThatWereWrittenByHand(t *testing.T) {
 		k := keysOf(name)
 		c.put(Put{})
 		c.store.Write(kv.Put(k.Of(queueplan.Jobs, 1), []byte("not JSON"), 0), kv.Put(k.Of(queueplan.Jobs, 1)+"-note", nil, 0))
-		if claim := c.take(Take{}, 1); claim.AttemptsMax != AttemptsDefault {
-			t.Errorf("%+v", claim)
+		if claim := c.take(Take{}, 1); claim.Attempts != 1 || c.claimedJob().AttemptsMax != AttemptsDefault {
+			t.Errorf("%+v, %+v", claim, c.claimedJob())
 		}
 		claims := 0
 		c.as("", func(call memstore.Call) error {

@@ -22,7 +22,9 @@ type Receipt struct {
 }
 
 func (r Receipt) String() string {
-	return strconv.FormatInt(r.ID, 10) + "-" + strconv.FormatInt(r.Seconds, 10) + "-" + strconv.FormatInt(r.Random, 10)
+	text := strconv.AppendInt(make([]byte, 0, 64), r.ID, 10)
+	text = strconv.AppendInt(append(text, '-'), r.Seconds, 10)
+	return string(strconv.AppendInt(append(text, '-'), r.Random, 10))
 }
 
 // ClaimPlan gives the oldest free jobs to the first workers of a command, and buries the jobs before them that have no attempt left.
@@ -70,7 +72,7 @@ func Claim(f *Finder, c *queuepb.ClaimCommand) (*ClaimPlan, error) {
 }
 
 func (p *ClaimPlan) add(job Pair, claim *queuepb.Claim, ops []*pb.RequestOp) {
-	step := &pb.RequestOp_RequestTxn{RequestTxn: ifUnchanged(job.Key, job.Modified, ops...)}
+	step := &pb.RequestOp_RequestTxn{RequestTxn: ifUnchanged([]byte(job.Key), job.Modified, ops...)}
 	p.Txn.Success, p.claims = append(p.Txn.Success, &pb.RequestOp{Request: step}), append(p.claims, claim)
 }
 
@@ -104,14 +106,14 @@ func ClaimOutline(c *queuepb.ClaimCommand) *pb.TxnRequest {
 }
 
 func (k Keys) claim(id int64, claim *queuepb.Claim, lease int64) []*pb.RequestOp {
-	body := &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(k.Of(Body, id))}}
-	return []*pb.RequestOp{{Request: body}, put(k.Of(Jobs, id), claim.Job, 0), put(k.Of(Claims, id), []byte(claim.Receipt), lease)}
+	body := &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: k.bytesOf(Body, id)}}
+	return []*pb.RequestOp{{Request: body}, put(k.bytesOf(Jobs, id), claim.Job, 0), put(k.bytesOf(Claims, id), []byte(claim.Receipt), lease)}
 }
 
 // Bury returns the operations that make a job dead.
 func (k Keys) Bury(id int64, r Record) []*pb.RequestOp {
-	job := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte(k.Of(Jobs, id))}}
-	return []*pb.RequestOp{{Request: job}, put(k.Of(Dead, id), r.Encode(), 0)}
+	job := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: k.bytesOf(Jobs, id)}}
+	return []*pb.RequestOp{{Request: job}, put(k.bytesOf(Dead, id), r.Encode(), 0)}
 }
 
 // Recall returns the claim with a receipt. The result is empty if that claim has ended.

@@ -27,10 +27,10 @@ type Added struct {
 // Enqueue plans commands for one queue. The transaction is nil if no job is added. It fails if another one has added a job since the
 // read (Q4).
 func Enqueue(read Reader, k Keys, commands ...*queuepb.EnqueueCommand) (*pb.TxnRequest, []Added, error) {
-	ranges := []Range{Get(k.Last()), k.Count(Jobs), k.Count(Dead)}
+	ranges := append(make([]Range, 0, 3+len(commands)), Get(k.Last()), k.Count(Jobs), k.Count(Dead))
 	for _, c := range commands {
 		if key := c.Job.GetKey(); len(key) > 0 {
-			ranges = append(ranges, Get(k.Folder(IDs)+string(key)))
+			ranges = append(ranges, Get(string(k)+IDs+string(key)))
 		}
 	}
 	found, err := read(ranges...)
@@ -50,7 +50,7 @@ func Enqueue(read Reader, k Keys, commands ...*queuepb.EnqueueCommand) (*pb.TxnR
 		known[ranges[i].Key[len(k)+len(IDs):]] = Number(string(id))
 	}
 
-	var accepted []*pb.RequestOp
+	ops := newOps(len(commands))
 	last, length, results := Number(string(counter)), found[1].Count+found[2].Count, make([]Added, len(commands))
 	for i, c := range commands {
 		switch key := string(c.Job.GetKey()); {
@@ -62,16 +62,16 @@ func Enqueue(read Reader, k Keys, commands ...*queuepb.EnqueueCommand) (*pb.TxnR
 			results[i].Refusal = ErrFull
 		default:
 			last, length = last+1, length+1
-			results[i].ID, accepted = last, k.appendJob(accepted, c, last)
+			results[i].ID, ops = last, k.appendJob(ops, c, last)
 			if key != "" {
 				known[key] = last
 			}
 		}
 	}
-	if accepted == nil {
+	if len(ops) == 1 {
 		return nil, results, nil
 	}
-	return ifUnchanged(k.Last(), modified, k.advance(last, accepted)...), results, nil
+	return k.advance(last, modified, ops), results, nil
 }
 
 // EnqueueOutline returns a transaction that needs as much space, and the same permissions, as any plans of commands. They must have
@@ -81,27 +81,34 @@ func EnqueueOutline(commands ...*queuepb.EnqueueCommand) *pb.TxnRequest {
 	if commands[0].OnlyKnown {
 		return k.outline()
 	}
-	var jobs []*pb.RequestOp
+	ops := newOps(len(commands))
 	for i, c := range commands {
-		jobs = k.appendJob(jobs, c, IDEnd-int64(i))
+		ops = k.appendJob(ops, c, IDEnd-int64(i))
 	}
-	return k.outline(k.advance(IDEnd, jobs)...)
+	return asOutline(k.advance(IDEnd, 0, ops))
 }
 
-// advance returns the operations that set the counter, and write the jobs up to it.
-func (k Keys) advance(last int64, jobs []*pb.RequestOp) []*pb.RequestOp {
-	return append([]*pb.RequestOp{put(k.Last(), strconv.AppendInt(nil, last, 10), 0)}, jobs...)
+// newOps returns a list with room for the usual operations of some jobs. Its first element is left for advance.
+func newOps(jobs int) []*pb.RequestOp { return make([]*pb.RequestOp, 1, 1+3*jobs) }
+
+// advance returns the transaction that sets the counter, unless that has changed, and writes the jobs up to it.
+func (k Keys) advance(last, modified int64, ops []*pb.RequestOp) *pb.TxnRequest {
+	counter := []byte(k.Last())
+	ops[0] = put(counter, formatID(last), 0)
+	return ifUnchanged(counter, modified, ops...)
 }
+
+func formatID(id int64) []byte { return strconv.AppendInt(make([]byte, 0, len(zeros)), id, 10) }
 
 func (k Keys) appendJob(ops []*pb.RequestOp, c *queuepb.EnqueueCommand, id int64) []*pb.RequestOp {
 	job := c.Job
 	record := Record{Size: int64(len(job.GetBody())), AttemptsMax: job.GetAttempts(), enqueued: FormatTime(c.Time)}
-	ops = append(ops, put(k.Of(Jobs, id), record.Encode(), 0), put(k.Of(Body, id), job.GetBody(), 0))
+	ops = append(ops, put(k.bytesOf(Jobs, id), record.Encode(), 0), put(k.bytesOf(Body, id), job.GetBody(), 0))
 	if job.GetDelay() > 0 {
 		ops = append(ops, k.Delay(id, c.Due, c.DelayLease))
 	}
 	if len(job.GetKey()) > 0 {
-		ops = append(ops, put(k.Folder(IDs)+string(job.Key), strconv.AppendInt(nil, id, 10), c.KeyLease))
+		ops = append(ops, put([]byte(string(k)+IDs+string(job.Key)), formatID(id), c.KeyLease))
 	}
 	return ops
 }
@@ -109,7 +116,7 @@ func (k Keys) appendJob(ops []*pb.RequestOp, c *queuepb.EnqueueCommand, id int64
 // Delay returns the operation that delays a job until its lease ends. due is that time in milliseconds since 1970, or 0 if it is unknown.
 func (k Keys) Delay(id, due, lease int64) *pb.RequestOp {
 	if due == 0 {
-		return put(k.Of(Delays, id), nil, lease)
+		return put(k.bytesOf(Delays, id), nil, lease)
 	}
-	return put(k.Of(Delays, id), []byte(FormatTime(due)), lease)
+	return put(k.bytesOf(Delays, id), []byte(FormatTime(due)), lease)
 }

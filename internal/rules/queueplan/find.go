@@ -38,7 +38,8 @@ const (
 func (f *Finder) Find(want int) ([]Pair, error) {
 	f.want, f.reads, f.found = want, 0, nil
 	below, above := span{0, f.Cursor}, span{f.Cursor, IDEnd}
-	r, err := f.Read(slices.Concat(f.ranges(below, 0), f.ranges(above, int64(want+spare)), []Range{Get(f.Keys.Last())})...)
+	ranges := f.appendRanges(f.appendRanges(make([]Range, 0, 7), below, 0), above, int64(want+spare))
+	r, err := f.Read(append(ranges, Get(f.Keys.Last()))...)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +73,7 @@ func (f *Finder) search(s span, counts Reading) error {
 	}
 	f.reads++
 	if counts.taken() <= scanMax || s.hi-s.lo <= scanMax {
-		r, err := f.Read(f.ranges(s, min(counts.taken(), scanMax)+int64(f.missing()+spare))...)
+		r, err := f.Read(f.appendRanges(make([]Range, 0, 3), s, min(counts.taken(), scanMax)+int64(f.missing()+spare))...)
 		if err == nil {
 			f.found = append(f.found, f.freeJobs(r)...)
 		}
@@ -83,7 +84,7 @@ func (f *Finder) search(s span, counts Reading) error {
 	var ranges []Range
 	for lo, width := s.lo, (s.hi-s.lo)/f.FanOut+1; lo < s.hi; lo += width {
 		part := span{lo, min(lo+width, s.hi)}
-		parts, ranges = append(parts, part), append(ranges, f.ranges(part, 0)...)
+		parts, ranges = append(parts, part), f.appendRanges(ranges, part, 0)
 	}
 	r, err := f.Read(ranges...)
 	for i := 0; err == nil && i < len(parts); i++ {
@@ -92,34 +93,33 @@ func (f *Finder) search(s span, counts Reading) error {
 	return err
 }
 
-// ranges returns reads of the jobs, claims and delays in a span. With the limit 0 they only count.
-func (f *Finder) ranges(s span, limit int64) []Range {
-	ranges := make([]Range, 3)
-	for i, folder := range [...]string{Jobs, Claims, Delays} {
-		ranges[i] = Range{Key: f.Keys.Of(folder, s.lo), End: f.Keys.Of(folder, s.hi), Limit: limit, KeysOnly: folder != Jobs}
+// appendRanges appends reads of the jobs, claims and delays in a span. With the limit 0 they only count.
+func (f *Finder) appendRanges(ranges []Range, s span, limit int64) []Range {
+	for _, folder := range [...]string{Jobs, Claims, Delays} {
+		ranges = append(ranges, Range{Key: f.Keys.Of(folder, s.lo), End: f.Keys.Of(folder, s.hi), Limit: limit, KeysOnly: folder != Jobs})
 	}
 	return ranges
 }
 
-// freeJobs returns the jobs that a reading proves to be free.
-func (f *Finder) freeJobs(r Reading) (free []Pair) {
-	taken, known := make(map[int64]bool, len(r[1].Pairs)+len(r[2].Pairs)), int64(IDEnd)
+// freeJobs returns the jobs that a reading proves to be free. It overwrites the pairs of the reading.
+func (f *Finder) freeJobs(r Reading) []Pair {
+	taken, known := make([]int64, 0, 64), int64(IDEnd)
 	for i, folder := range [...]string{Claims, Delays} {
 		held, last := r[1+i], int64(0)
 		for _, pair := range held.Pairs {
 			last = f.Keys.IDOf(folder, pair.Key)
-			taken[last] = true
+			taken = append(taken, last)
 		}
 		if int64(len(held.Pairs)) < held.Count {
 			known = min(known, last)
 		}
 	}
-	for _, pair := range r[0].Pairs {
-		if id := f.Keys.IDOf(Jobs, pair.Key); id != 0 && id <= known && !taken[id] {
-			free = append(free, pair)
-		}
-	}
-	return free
+	slices.Sort(taken)
+	return slices.DeleteFunc(r[0].Pairs, func(job Pair) bool {
+		id := f.Keys.IDOf(Jobs, job.Key)
+		_, isTaken := slices.BinarySearch(taken, id)
+		return id == 0 || id > known || isTaken
+	})
 }
 
 // Reading is the results for the jobs, claims and delays in a span.

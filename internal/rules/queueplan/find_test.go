@@ -25,14 +25,15 @@ func (s *sortedKeys) read(ranges ...Range) (results []Result, _ error) {
 		}
 		result := Result{Count: int64(hi - lo)}
 		for _, key := range s.keys[lo:min(hi, lo+int(r.Limit))] {
-			value := func() ([]byte, error) { return strconv.AppendInt(nil, s.last, 10), nil }
-			result.Pairs = append(result.Pairs, Pair{Key: key, Modified: 1, Value: value})
+			result.Pairs = append(result.Pairs, Pair{Key: key, Modified: 1, Source: s})
 		}
 		s.work += 1 + len(result.Pairs)
 		results = append(results, result)
 	}
 	return results, nil
 }
+
+func (s *sortedKeys) ValueOf(string) ([]byte, error) { return strconv.AppendInt(nil, s.last, 10), nil }
 
 // fill returns a queue in which all jobs but the free ones are claimed or delayed.
 func fill(total int64, isFree func(id int64) bool) (_ *sortedKeys, free []string) {

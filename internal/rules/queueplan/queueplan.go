@@ -68,8 +68,19 @@ func (k Keys) Folder(folder string) string { return string(k) + folder }
 
 // Of returns the key of a job in a folder. The ID must be from 0 to IDEnd.
 func (k Keys) Of(folder string, id int64) string {
-	digits := strconv.FormatInt(id, 10)
-	return string(k) + folder + zeros[len(digits):] + digits
+	var space [96]byte
+	return string(k.appendKey(space[:0], folder, id))
+}
+
+// bytesOf is Of for a request.
+func (k Keys) bytesOf(folder string, id int64) []byte {
+	return k.appendKey(make([]byte, 0, len(k)+len(folder)+len(zeros)), folder, id)
+}
+
+func (k Keys) appendKey(dst []byte, folder string, id int64) []byte {
+	var space [len(zeros)]byte
+	digits := strconv.AppendInt(space[:0], id, 10)
+	return append(append(append(append(dst, k...), folder...), zeros[len(digits):]...), digits...)
 }
 
 // Last returns the key of the counter.
@@ -85,11 +96,25 @@ func (k Keys) IDOf(folder, key string) int64 {
 
 // Number parses an ID. It returns 0 for any other text.
 func Number(text string) int64 {
+	if n, isPlain := digitsOf(text); isPlain && n < IDEnd {
+		return n
+	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 || n >= IDEnd {
 		return 0
 	}
 	return n
+}
+
+// digitsOf parses the digits of a key several times faster than ParseInt. A take reads dozens of keys.
+func digitsOf(text string) (n int64, isPlain bool) {
+	for _, c := range []byte(text) {
+		if c < '0' || c > '9' {
+			return 0, false
+		}
+		n = 10*n + int64(c-'0')
+	}
+	return n, len(text) <= len(zeros)
 }
 
 // A Reader reads ranges at one revision.
@@ -112,15 +137,23 @@ type Result struct {
 type Pair struct {
 	Key      string
 	Modified int64
-	Value    func() ([]byte, error)
+	Source   Source
 }
+
+// A Source has the values of the pairs that a Reader has returned.
+type Source interface {
+	ValueOf(key string) ([]byte, error)
+}
+
+// Value loads the value.
+func (p Pair) Value() ([]byte, error) { return p.Source.ValueOf(p.Key) }
 
 // Get returns the range of one key.
 func Get(key string) Range { return Range{Key: key, Limit: 1} }
 
 // Count returns the range that counts the keys of a folder.
 func (k Keys) Count(folder string) Range {
-	return Range{Key: k.Folder(folder), End: k.Folder(strings.TrimSuffix(folder, "/") + "0")} // '0' follows '/'
+	return Range{Key: k.Folder(folder), End: string(k) + strings.TrimSuffix(folder, "/") + "0"} // '0' follows '/'
 }
 
 // Value returns the value and the revision of the first key, or zero values if there is none.
@@ -132,19 +165,37 @@ func (r Result) Value() (_ []byte, modified int64, _ error) {
 	return value, r.Pairs[0].Modified, err
 }
 
-func put(key string, value []byte, lease int64) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: lease}}}
+// put returns an operation. Every member plans every job, so the parts of a message share one allocation, here and below.
+func put(key, value []byte, lease int64) *pb.RequestOp {
+	m := new(struct {
+		op      pb.RequestOp
+		kind    pb.RequestOp_RequestPut
+		request pb.PutRequest
+	})
+	m.request.Key, m.request.Value, m.request.Lease = key, value, lease
+	m.op.Request, m.kind.RequestPut = &m.kind, &m.request
+	return &m.op
 }
 
 // ifUnchanged returns a transaction that executes ops unless a key has changed since a revision.
-func ifUnchanged(key string, modified int64, ops ...*pb.RequestOp) *pb.TxnRequest {
-	unchanged := &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: modified}}
-	return &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: ops}
+func ifUnchanged(key []byte, modified int64, ops ...*pb.RequestOp) *pb.TxnRequest {
+	m := new(struct {
+		txn        pb.TxnRequest
+		conditions [1]*pb.Compare
+		unchanged  pb.Compare
+		revision   pb.Compare_ModRevision
+	})
+	m.unchanged.Key, m.unchanged.Target, m.unchanged.TargetUnion, m.revision.ModRevision = key, pb.Compare_MOD, &m.revision, modified
+	m.txn.Compare, m.txn.Success = append(m.conditions[:0], &m.unchanged), ops
+	return &m.txn
 }
 
-// outline returns a transaction that reads the queue. Its condition always holds, since a quota counts only the branch that would run.
-func (k Keys) outline(ops ...*pb.RequestOp) *pb.TxnRequest {
-	txn := ifUnchanged(k.Last(), -1, ops...)
-	txn.Compare[0].Result = pb.Compare_GREATER
+// outline returns a transaction that only reads the queue; see asOutline.
+func (k Keys) outline() *pb.TxnRequest { return asOutline(ifUnchanged([]byte(k.Last()), 0)) }
+
+// asOutline makes the condition of ifUnchanged always hold, since a quota counts only the branch that would run.
+func asOutline(txn *pb.TxnRequest) *pb.TxnRequest {
+	condition := txn.Compare[0]
+	condition.Result, condition.TargetUnion = pb.Compare_GREATER, &pb.Compare_ModRevision{ModRevision: -1}
 	return txn
 }

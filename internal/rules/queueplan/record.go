@@ -100,6 +100,7 @@ func FormatTime(milliseconds int64) string {
 // escape returns the content of the JSON string for a text.
 func escape(text string) string {
 	var escaped strings.Builder
+	escaped.Grow(len(text))
 	for _, c := range []byte(text) {
 		switch {
 		case c == '"', c == '\\':
