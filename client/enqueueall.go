@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -49,10 +48,7 @@ func (c *Client) EnqueueAll(ctx context.Context, queue string, jobs []NewJob) ([
 	}
 	requests := make([]*queuepb.Job, len(jobs))
 	for i, job := range jobs {
-		requests[i] = &queuepb.Job{
-			Body: job.Body, Delay: int64(job.Delay), Attempts: int64(cmp.Or(job.Attempts, queues.AttemptsDefault)),
-			LengthMax: queues.LengthMax, Key: []byte(job.IdempotencyKey), KeyTtl: int64(queues.KeyTTLDefault),
-		}
+		requests[i] = job.job(job.Body)
 		if err := queues.CheckJob(requests[i]); err != nil {
 			return nil, failed(ctx, operation, queue, fmt.Errorf("jobs[%d]: %w", i, err))
 		}

@@ -5,12 +5,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"os"
-	"strconv"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
 	queues "github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 	"github.com/kvorum/kvorum/internal/recipe/worker"
@@ -25,6 +24,14 @@ type EnqueueOptions struct {
 	IdempotencyKey string
 }
 
+// job returns a job with the options.
+func (o *EnqueueOptions) job(body []byte) *queuepb.Job {
+	return &queuepb.Job{
+		Body: body, Delay: int64(o.Delay), Attempts: int64(cmp.Or(o.Attempts, queues.AttemptsDefault)),
+		LengthMax: queues.LengthMax, Key: []byte(o.IdempotencyKey), KeyTtl: int64(queues.KeyTTLDefault),
+	}
+}
+
 // Enqueue adds a job of up to 256 KiB to a queue, and returns its ID. During an outage it retries for up to a minute,
 // without adding duplicates. If it gives up, the job may have been added.
 func (c *Client) Enqueue(ctx context.Context, queue string, body []byte, o *EnqueueOptions) (int64, error) {
@@ -36,12 +43,7 @@ func (c *Client) Enqueue(ctx context.Context, queue string, body []byte, o *Enqu
 		return 0, err
 	}
 	defer end()
-	o = cmp.Or(o, new(EnqueueOptions))
-	query := url.Values{"delay": {o.Delay.String()}, "attempts": {strconv.Itoa(cmp.Or(o.Attempts, queues.AttemptsDefault))}}
-	if o.IdempotencyKey != "" {
-		query.Set("id", o.IdempotencyKey)
-	}
-	added, err := worker.Enqueue(ctx, c.conn, queue, body, query, time.Minute)
+	added, err := worker.Enqueue(ctx, c.conn, queue, cmp.Or(o, new(EnqueueOptions)).job(body), time.Minute)
 	return added.ID, failed(ctx, "enqueue in", queue, err)
 }
 

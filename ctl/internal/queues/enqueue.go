@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/recipe/worker"
@@ -57,18 +58,21 @@ failure, the earlier jobs stay in the queue.`,
 				query.Set("id", id)
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				if lines {
-					template, err := queue.ParsePut(query)
-					if err != nil {
-						return exit.BadArgsf("%v", err)
-					}
-					return (&lineProducer{app: a, cmd: cmd, session: s, queue: args[0], template: template}).run(ctx)
+				job, invalid := queue.ParsePut(query)
+				if lines && invalid != nil {
+					return exit.BadArgsf("%v", invalid)
+				} else if lines {
+					return (&lineProducer{app: a, cmd: cmd, session: s, queue: args[0], template: job}).run(ctx)
 				}
 				body, err := readJob(ctx, cmd, args[1:]) // after a password, which may come first on standard input
 				if err != nil {
 					return err
 				}
-				added, err := worker.Enqueue(ctx, s.Conn, args[0], body, query, s.Timeout)
+				if invalid != nil {
+					return exit.BadArgsf("%s", coord.StatusOf(invalid).Message())
+				}
+				job.Body = body
+				added, err := worker.Enqueue(ctx, s.Conn, args[0], job, s.Timeout)
 				if failover.Transient(err) && !failover.Misdirected(err) {
 					hint := "The job may have been added. With --id, it is safe to retry the command."
 					if id == "" {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net/http"
 	"os"
 	"os/exec"
 	"time"
@@ -108,7 +107,7 @@ func (w *runner) run(ctx context.Context, s *cli.Session) (err error) {
 		Logf: func(format string, args ...any) { cli.Logf(w.cmd, format, args...) },
 	}
 	err = jobs.Run(ctx)
-	if status := worker.StatusOf(err); status == http.StatusUnauthorized || status == http.StatusForbidden {
+	if worker.IsDenial(err) {
 		f := s.Explain(ctx, err)
 		f.Code = exit.Permission // also if a load balancer has responded
 		return f

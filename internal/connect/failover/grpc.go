@@ -58,6 +58,22 @@ func TrackUncertain(ctx context.Context) (_ context.Context, uncertain func() bo
 	return context.WithValue(ctx, uncertainKey{}, seen), seen.Load
 }
 
+type repetitionsKey struct{}
+
+// TrackRepetitions returns a context, and a function that reports whether the pool has repeated a write with that context while an
+// earlier attempt had no outcome. If the caller then learns of a refusal that the cluster does not record, the other attempt may still
+// take effect.
+func TrackRepetitions(ctx context.Context) (_ context.Context, wasRepeated func() bool) {
+	seen := new(atomic.Bool)
+	return context.WithValue(ctx, repetitionsKey{}, seen), seen.Load
+}
+
+func noteRepetition(ctx context.Context) {
+	if seen, ok := ctx.Value(repetitionsKey{}).(*atomic.Bool); ok {
+		seen.Store(true)
+	}
+}
+
 // request is the arguments of a unary call.
 type request struct {
 	method  string

@@ -174,6 +174,9 @@ func (p *Pool) send(c *call) error {
 	err := causeOf(c.ctx, c.request.send(c.ctx))
 	p.finish(c, err)
 	c.hedges.running.Wait()
+	if c.hedges.sent && c.awaits == aCommit {
+		noteRepetition(c.ctx)
+	}
 	switch {
 	case err == nil:
 		return nil

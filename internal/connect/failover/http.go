@@ -81,6 +81,9 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 		if decide(f) != move {
 			return err
 		}
+		if f.ending != rejected {
+			noteRepetition(ctx)
+		}
 		tried = append(tried, e)
 		if f.ending == abandoned && !hasNext {
 			tried = nil // the pool knows which endpoint works, and that may be this one

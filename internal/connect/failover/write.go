@@ -20,9 +20,8 @@ const repeatTimeout = 10 * time.Second
 // write sends a write with an ID and a position, if the cluster supports them. It keeps those of a proxy's client.
 func (p *Pool) write(ctx context.Context, r *request) error {
 	p.awaitMember(ctx) // before it takes a position, which would age meanwhile
-	given, _ := metadata.FromOutgoingContext(ctx)
-	hasID := slices.ContainsFunc(given[requestid.Header], func(id string) bool { return id != "" })
-	if texts := given[requestid.PositionHeader]; len(texts) > 0 {
+	hasID := slices.ContainsFunc(metadata.ValueFromOutgoingContext(ctx, requestid.Header), func(id string) bool { return id != "" })
+	if texts := metadata.ValueFromOutgoingContext(ctx, requestid.PositionHeader); len(texts) > 0 {
 		lineageID := requestid.ParsePosition(texts[0]).History
 		switch {
 		case lineageID == 0 || !hasID:
@@ -61,6 +60,7 @@ func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) erro
 	}
 
 	// From here on, the rejection of an attempt must not reach the caller, which might then send the write with a new ID.
+	noteRepetition(ctx)
 	uncertain := err
 	if err == ErrAbandoned {
 		uncertain = statusOf(fault.TimeoutConnectionLost)

@@ -51,6 +51,27 @@ func TestWrite_IsRepeatedWithItsID(t *testing.T) {
 	})
 }
 
+func TestTrackRepetitions_ReportsAnAttemptWithoutAnOutcome(t *testing.T) {
+	wantRepetition := func(t *testing.T, c *cluster, want bool) {
+		t.Helper()
+		ctx, wasRepeated := TrackRepetitions(t.Context())
+		if _, err := c.Do(ctx, put); err != nil || wasRepeated() != want {
+			t.Errorf("repeated: %v, want %v; error: %v", wasRepeated(), want, err)
+		}
+	}
+	eachFault(t, 2, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		c.reportLineage()
+		fault(0).Store(true)
+		wantRepetition(t, c, true)
+		wantRepetition(t, c, false)
+	})
+	simulate(t, 1, func(t *testing.T, c *cluster) { // a hedge
+		c.reportLineage()
+		c.members[0].work.Store(int64(2 * writeLimit))
+		wantRepetition(t, c, true)
+	})
+}
+
 func TestWrite_IsRepeatedOnlyInItsHistory(t *testing.T) {
 	for name, lineageID := range map[string]uint64{"etcd": 0, "restored": 2} {
 		for _, frozen := range []bool{false, true} {

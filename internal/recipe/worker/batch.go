@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
@@ -31,7 +30,7 @@ func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*qu
 	prefix := rand.Text()
 	for i, job := range jobs {
 		if hasKey[i] = len(job.Key) > 0; !hasKey[i] {
-			job.Key, job.KeyTtl = strconv.AppendInt([]byte(prefix), int64(i), 10), int64(limit+time.Minute)
+			setKey(job, strconv.AppendInt([]byte(prefix), int64(i), 10), limit)
 		}
 	}
 	for hasFailed := false; len(outcomes) < len(jobs) && !hasFailed; {
@@ -51,43 +50,40 @@ func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*qu
 func enqueueBatch(
 	ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, limit time.Duration, outcomes []Outcome,
 ) (_ []Outcome, hasFailed bool) {
-	limited, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
+	tracked, wasRepeated := failover.TrackRepetitions(ctx)
+	limited, cancel := context.WithTimeout(failover.PreferLeader(tracked), limit)
 	defer cancel()
-	var retry pause.Backoff
-	id, mayBeAdded := queue.RequestID{Text: requestid.New()}, false
-	for isFirst := true; conn.PrefersGRPC(limited); isFirst = false {
-		results, err := queue.EnqueueBatch(limited, conn.Store, name, jobs, id)
+	var results []queue.Outcome // remains nil if the jobs must be sent one at a time
+	id := queue.RequestID{Text: requestid.New()}
+	mayBeAdded, err := repeat(limited, func() (err error) {
+		if conn.PrefersGRPC(limited) {
+			results, err = queue.EnqueueBatch(limited, conn.Store, name, jobs, id)
+		}
 		if queue.NeedsSingles(err) {
-			break
+			return nil
 		}
-		if err == nil {
-			for _, o := range results {
-				outcomes = append(outcomes, Outcome{Outcome: o})
-			}
-			return outcomes, false
-		}
-		err = asRejection(err)
-		isFinal := !failover.Transient(err) || (isFirst && failover.Misdirected(err))
-		mayBeAdded = mayBeAdded || !isFinal
-		if isFinal || !retry.Wait(limited) {
-			for range jobs {
-				outcomes = append(outcomes, Outcome{queue.Outcome{Err: err}, mayBeAdded})
-			}
+		return asRejection(err)
+	})
+	mayBeAdded = mayBeAdded || wasRepeated()
+
+	for i, job := range jobs {
+		var o Outcome
+		switch {
+		case err != nil:
+			o.Err, hasFailed = err, true
+		case results != nil:
+			o.Outcome = results[i]
+		case !hasFailed: // the key of the job keeps this from adding what an attempt above has added
+			single, wasRepeated := failover.TrackRepetitions(ctx)
+			o = enqueue(single, conn, name, job, limit)
+			o.Uncertain, hasFailed = o.Uncertain || wasRepeated(), failover.Transient(o.Err)
+		case mayBeAdded:
+			o.Err = outcomes[len(outcomes)-1].Err
+		default:
 			return outcomes, true
 		}
-	}
-
-	// The keys of the jobs keep these from adding what an attempt above has added.
-	for _, job := range jobs {
-		if hasFailed && !mayBeAdded {
-			break
-		} else if hasFailed {
-			outcomes = append(outcomes, outcomes[len(outcomes)-1])
-			continue
-		}
-		added, err := enqueue(ctx, conn, name, job, limit)
-		hasFailed = failover.Transient(err)
-		outcomes = append(outcomes, Outcome{queue.Outcome{Added: added, Err: err}, hasFailed && (mayBeAdded || !failover.Misdirected(err))})
+		o.Uncertain = o.Err != nil && (o.Uncertain || mayBeAdded)
+		outcomes, hasFailed = append(outcomes, o), hasFailed || o.Uncertain
 	}
 	return outcomes, hasFailed
 }

@@ -4,19 +4,15 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
@@ -25,7 +21,7 @@ import (
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// send makes a request by gRPC, or by HTTP where that service is missing. A rejection is an *apiclient.Error in both cases.
+// send makes a request by gRPC, or by HTTP where that service is missing.
 func send(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) error {
 	if conn.PrefersGRPC(ctx) {
 		if err := byGRPC(); !queue.LacksService(err) {
@@ -40,7 +36,7 @@ func send(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) 
 func sendLongPoll(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func() error) error {
 	if end, ok := conn.AdmitLongPoll(); ok {
 		defer end()
-	} else if err := byHTTP(); StatusOf(err) != http.StatusNotFound { // a server may have its HTTP API disabled
+	} else if err := byHTTP(); !lacksRoute(err) {
 		return err
 	}
 	return send(ctx, conn, byGRPC, byHTTP)
@@ -50,26 +46,6 @@ func sendLongPoll(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func()
 // connection. Otherwise those could delay a renewal until its claim has expired.
 func urgent(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
-}
-
-// asRejection turns the rejection by a server into the error that its route would have caused.
-func asRejection(err error) error {
-	s := coord.StatusOf(err)
-	if strings.HasPrefix(s.Message(), "grpc: too much request data is pending") { // a route reports that as transient
-		return &apiclient.Error{Response: apiclient.Response{Status: http.StatusServiceUnavailable}, Message: s.Message(), Code: codes.Unavailable}
-	}
-	if !strings.HasPrefix(s.Message(), "kvorum: ") && !strings.HasPrefix(s.Message(), "etcdserver: ") {
-		return err
-	}
-	return &apiclient.Error{Response: apiclient.Response{Status: coord.HTTPStatusOf(err)}, Message: s.Message(), Code: s.Code()}
-}
-
-// StatusOf returns the HTTP status of a rejected request, or 0.
-func StatusOf(err error) int {
-	if rejected, ok := errors.AsType[*apiclient.Error](err); ok {
-		return rejected.Status
-	}
-	return 0
 }
 
 // A takeID identifies the attempts of one take, so that a claim whose response is lost is delivered to the next attempt.
@@ -139,7 +115,6 @@ func (w *Worker) onClaim(
 	ctx context.Context, j *Job, byGRPC func(context.Context, queue.Receipt) error, byHTTP apiclient.Request,
 ) (r apiclient.Response, _ error) {
 	ctx = urgent(failover.PreferLeader(ctx))
-	byHTTP.Path, byHTTP.Idempotent = "queues/"+w.Queue+"/claims/"+j.receipt+byHTTP.Path, true
 	byHTTP.Timeout = min(w.Conn.Timeout, w.TTL/3) // leaves time for another member before the claim expires
 	err := send(ctx, w.Conn, func() error {
 		receipt, err := queue.ParseReceipt(j.receipt)
@@ -150,10 +125,11 @@ func (w *Worker) onClaim(
 		defer cancel()
 		return byGRPC(ctx, receipt)
 	}, func() (err error) {
+		byHTTP.Path, byHTTP.Idempotent = "queues/"+w.Queue+"/claims/"+j.receipt+byHTTP.Path, true
 		r, err = w.Conn.API.Do(ctx, byHTTP)
 		return err
 	})
-	if StatusOf(err) == http.StatusGone {
+	if isGone(err) {
 		err = tenure.ErrGone
 	}
 	return r, err

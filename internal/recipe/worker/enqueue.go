@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -15,41 +14,38 @@ import (
 	"github.com/kvorum/kvorum/internal/format/queuepb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/route"
 )
 
-// Enqueue adds a job with the parameters of the HTTP route, and retries for at most the time limit. After a transient
-// error, the job may have been added.
+// Enqueue adds a job that has all its options set, and retries for at most the time limit. After a transient error, the job may have
+// been added.
 //
 // All attempts have the same request ID, which protects against one that arrives late. They also name the same key in the
-// queue, which Enqueue adds to the parameters if they have none. At a cluster that ignores IDs, and after a cutover, only that key
+// queue, which Enqueue gives the job if it has none. At a cluster that ignores IDs, and after a cutover, only that key
 // deduplicates. Each attempt gets a new position, since the key outlasts this loop.
-func Enqueue(
-	ctx context.Context, conn *cluster.Conn, name string, body []byte, query url.Values, limit time.Duration,
-) (queue.Added, error) {
-	if !query.Has("id") {
-		query.Set("id", rand.Text())
-		query.Set("id_ttl", (limit + time.Minute).String())
+func Enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (queue.Added, error) {
+	if len(job.Key) == 0 {
+		setKey(job, []byte(rand.Text()), limit)
 	}
-	job, err := queue.ParsePut(query)
-	if err == nil && len(body) > queue.JobBytesMax {
-		err = route.TooLarge(queue.JobBytesMax)
-	}
-	if err != nil {
+	if err := queue.CheckPut(job); err != nil {
 		return queue.Added{}, asRejection(err)
 	}
-	job.Body = body
-	return enqueue(ctx, conn, name, job, limit)
+	o := enqueue(ctx, conn, name, job, limit)
+	return o.Added, o.Err
+}
+
+// setKey gives a job a key that outlasts the attempts within a time limit.
+func setKey(job *queuepb.Job, key []byte, limit time.Duration) {
+	job.Key, job.KeyTtl = key, int64(limit+time.Minute)
 }
 
 // enqueue is Enqueue for a valid job with a key.
-func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (added queue.Added, _ error) {
+func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (o Outcome) {
 	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
 	defer cancel()
 	id := rand.Text()           // the route has to recognize a repetition, which members do not report for an ID from requestid.New
 	timeout := conn.Timeout / 2 // leaves time for a second attempt
 	byGRPC := func() (err error) {
-		added, err = queue.Enqueue(ctx, conn.Store, name, job, queue.RequestID{Text: id})
+		o.Added, err = queue.Enqueue(ctx, conn.Store, name, job, queue.RequestID{Text: id})
 		return err
 	}
 	byHTTP := func() (err error) {
@@ -58,24 +54,37 @@ func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.
 		if position := conn.Position(ctx); position.History != 0 {
 			header.Set(requestid.PositionHeader, position.String())
 		}
-		added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
+		o.Added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
 			Method: http.MethodPost, Path: "queues/" + name, Query: queue.FormatPut(job), Body: job.Body,
 			Idempotent: true, Header: header, Timeout: timeout,
 		})
 		return err
 	}
-
-	var retry pause.Backoff
-	for isFirst := true; ; isFirst = false {
+	mayBeAdded, err := repeat(ctx, func() error {
 		err := send(ctx, conn, byGRPC, byHTTP)
-		if isFirst && failover.Misdirected(err) {
-			return added, err // the job was certainly not added
-		}
-		if !failover.Transient(err) || ctx.Err() != nil {
-			return added, err
-		}
 		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time
 			timeout = min(2*timeout, 2*conn.Timeout)
+		}
+		return err
+	})
+	o.Err, o.Uncertain = err, err != nil && mayBeAdded
+	return o
+}
+
+// repeat makes attempts to add jobs until one ends without a transient error, or ctx ends, and returns the last error. mayBeAdded
+// says that an attempt has failed without showing that it has added nothing. It may even take effect after a later one was refused.
+func repeat(ctx context.Context, attempt func() error) (mayBeAdded bool, _ error) {
+	var retry pause.Backoff
+	for isFirst := true; ; isFirst = false {
+		err := attempt()
+		if err == nil || (isFirst && failover.Misdirected(err)) {
+			return mayBeAdded, err
+		}
+		if !failover.Transient(err) {
+			return mayBeAdded || !isRefusal(err), err
+		}
+		if mayBeAdded = true; ctx.Err() != nil {
+			return true, err
 		}
 		retry.Wait(ctx)
 	}

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
@@ -127,11 +124,6 @@ func (w *Worker) settle(stopped context.Context, id *takeID) error {
 	return nil
 }
 
-// isInterruption reports whether a call has only met an election or a member that stops, so that one repetition will probably succeed.
-func isInterruption(err error) bool {
-	return StatusOf(err) == http.StatusServiceUnavailable || status.Code(err) == codes.Unavailable
-}
-
 func (w *Worker) recovered() {
 	if w.outage.End() {
 		w.Logf("the queue is available again")
@@ -197,7 +189,7 @@ func (w *Worker) reportFailure(ctx, running context.Context, j *Job, result Resu
 			}
 		}
 	}
-	if err := persist(ctx, release); StatusOf(err) == http.StatusBadRequest && how.Interrupted {
+	if err := persist(ctx, release); isInvalid(err) && how.Interrupted {
 		w.Logf("job %d uses up an attempt, because the server has an earlier version", j.ID)
 		how.Interrupted = false
 		_ = persist(ctx, release) // otherwise the claim expires
