@@ -47,12 +47,18 @@ func parallel(t testing.TB, goroutines, n int, do func(int) error) {
 	}
 }
 
-// Whatever is claimed, and wherever the cursor of a host is, a take returns the oldest free job.
+// Whatever is claimed, a take returns the oldest free job. At kvorum, the state machine searches for it. At etcd, each host searches
+// from a cursor of its own, which the other host's takes and releases make stale.
 func TestQueue_TakesOldestFreeJob(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	conn := cluster.Start(t, cluster.Options{}).User().Conn()
-	ctx, c := t.Context(), queue.Caller{Store: coord.NewStore(conn)}
+	for name, o := range map[string]cluster.Options{"kvorum": {}, "etcd": {Etcd: true}} {
+		t.Run(name, func(t *testing.T) { testOrderOfTakes(t, cluster.Start(t, o).User()) })
+	}
+}
+
+func testOrderOfTakes(t *testing.T, u cluster.User) {
+	ctx, c := t.Context(), queue.Caller{Store: coord.NewStore(u.Conn())}
 	hosts := []*queue.Module{host(t), host(t)}
 	const jobs, claimed = 1500, 1200
 	job := &queuepb.Job{Attempts: queue.AttemptsMax, LengthMax: queue.LengthMax, KeyTtl: int64(queue.KeyTTLDefault)}

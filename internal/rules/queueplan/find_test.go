@@ -90,3 +90,21 @@ func TestFinder_WorkIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// A read returns only the first claims. Those of jobs that were deleted by hand can displace the ones that matter.
+func TestFinder_PassesOverClaimsThatItHasNotRead(t *testing.T) {
+	s := &sortedKeys{keys: []string{queue.Last()}, last: 100}
+	for id := int64(1); id <= s.last; id++ {
+		if id > 20 {
+			s.keys = append(s.keys, queue.Of(Jobs, id))
+		}
+		if id <= 30 {
+			s.keys = append(s.keys, queue.Of(Claims, id))
+		}
+	}
+	slices.Sort(s.keys)
+	f := Finder{Read: s.read, Keys: queue, FanOut: 4}
+	if found, _ := f.Find(1); len(found) == 0 || found[0].Key != queue.Of(Jobs, 31) {
+		t.Errorf("found %v, want job 31", found)
+	}
+}
