@@ -48,8 +48,9 @@ const (
 )
 
 const (
-	breakForGood = "break-for-good"
-	cloneName    = "clone"
+	breakForGood  = "break-for-good"
+	killAllAction = "kill-all"
+	cloneName     = "clone"
 )
 
 // Half of all faults strike a member.
@@ -85,7 +86,7 @@ var actions = []action{
 	{name: "failing-calls", targets: append([]string{holderRole, holderRole}, programNames...), inject: failCalls},
 	{name: "failing-reloads", targets: slices.Concat(programNames[:1], agentNames), inject: failReloads, uses: folderOnly},
 	{name: "hang", targets: anyMachine, do: func(w *world, target string, _ time.Duration) { w.machines[target].Hang() }, harm: upset},
-	{name: "kill-all", do: killAll},
+	{name: killAllAction, do: killAll},
 	{name: "lose-disk", targets: anyMember, do: loseDisk, harm: upset, spare: true},
 	{name: "damage", targets: combine([]string{"wal", "table"}, anyMember), do: damage, harm: upset, spare: true, evidence: "damage"},
 	{name: "lose-all-disks", do: loseAllDisks, spare: true, fits: hasFleet}, // G1 to G6 exclude it
@@ -154,8 +155,19 @@ func (a action) needsSpare(target string) bool {
 	return a.spare || a.name == breakForGood && namesMember(target)
 }
 
+// degrades reports whether the action is a fault during which workers may keep taking jobs that they then lose. The brief faults and
+// kill-all instead leave each worker either with a working majority, or with none.
+func (a action) degrades() bool { return a.harm != harmless && !a.brief && a.name != killAllAction }
+
 // perform runs a step whose target is resolved, and reports whether it has taken effect.
 func (a action) perform(w *world, s step, isAlone bool) bool {
+	if isPlanned(w.schedule) {
+		if w.exempts("the attempts of jobs during a step in an earlier data format", w.upgrade.isPending.Load()) {
+			defer w.jobs.hazards.begin(hazard{losses: lossesPerFault, recurs: true})()
+		}
+	} else if a.degrades() {
+		defer w.jobs.hazards.begin(hazard{recurs: true})()
+	}
 	if a.inject != nil {
 		m := w.machines[s.Target]
 		wasRunning := m.isRunning()
@@ -280,6 +292,7 @@ func breakMachine(w *world, target string, _ time.Duration) {
 	}
 	m.lost.Store(true)
 	m.faults.Add(1)
+	w.jobs.hazards.begin(hazard{losses: lossesPerFault})
 	context.AfterFunc(w.ctx, injections[kind](m))
 	w.tally.add(succeeded+breakForGood, 1)
 }

@@ -89,7 +89,7 @@ func (w *world) checkTeams() {
 		ctx, cancel := context.WithTimeout(p.ctx, recoveryTime)
 		defer cancel()
 		c, err := p.connectPlain(ctx, carelessName, []string{server.url(clientPort)})
-		if err != nil {
+		if w.exempts("the grants at a server that is unavailable", err != nil) {
 			return err // other checks judge the server's availability
 		}
 		defer c.Close()

@@ -52,7 +52,7 @@ func (s *service) checkOrigin(next settings) error {
 	case next.version() != "":
 	case !w.emptied.Load():
 		return fmt.Errorf("%s got %v, which the folder never held", s.p.name, next)
-	case w.releases.restoresStrays.Load() && len(next) > 0:
+	case w.exempts("a rollback to the first content of a new store", w.releases.restoresStrays.Load() && len(next) > 0):
 	case !s.copies().yieldTo(next, strings.HasPrefix(s.p.name, "poller")):
 		return fmt.Errorf("%s has given up its release for %v, which was written after the loss of the store", s.p.name, next)
 	}

@@ -52,14 +52,13 @@
 //	KVORUM_TIER=campaign go test ./test/world -run TestRollouts -v     counts of promoted and contained releases
 //
 // With -duration, TestSeeds starts runs until that time has passed. With -v, it reports the steps that took effect, the
-// operations that were checked, how often each limit was exceeded, and how often each excuse applied.
-// It fails if an action never took effect in twenty
-// steps, or if 500 runs have missed an action or a limit.
+// operations that were checked, the attempts of jobs, how often each limit was exceeded, and how often each exemption applied.
+// It fails if an action never took effect in twenty steps, or if 500 runs have missed an action or a limit.
 //
 // # Planned work
 //
 // A third of the runs check G13. They have only planned work, one step at a time, and half of their steps meet a good rollout. No step
-// counts as a fault, so no excuse applies; only G1 still excludes the reads at a superseded source. Four tenants keep a queue and a
+// counts as a fault, so no machine is excused; the report counts the exemptions that remain. Four tenants keep a queue and a
 // lock busy: two with package client, one over HTTP and one with the commands. Each call must succeed within two seconds of the longest
 // time that it has taken before the first step. Their jobs have one attempt, and each must run once and in time. No client is
 // behind an HTTP/2 balancer, which G13 does not cover.
@@ -75,6 +74,8 @@
 // A fault excuses the machine that it strikes, and the clients behind it. All other clients are checked while it lasts,
 // unless two members have failed, or the action stops the whole cluster. They have a minute from the start or end of any
 // fault. If the fault is the only step of its burst, probes also hold a client and the proxy to the manual's seconds.
+//
+// A job may lose attempts only to the faults that it meets, and at most three to a machine that stops, freezes or is cut off.
 //
 // At the end, the load stops. Leases, the keys of recipes, and the goroutines and connections of each running client must
 // then return exactly to their numbers before the first step, and no process may keep a connection that its peer has

@@ -17,7 +17,7 @@ type disturbances struct {
 // disturb records a fault, which lasts until end is called.
 func (w *world) disturb(h harm) (end func()) {
 	w.changed.Store(int64(w.now()))
-	lower := raise(&w.inProgress)
+	lower := both(raise(&w.inProgress), w.jobs.hazards.begin(hazard{losses: lossesPerFault}))
 	if h == outage {
 		lower = both(lower, raise(&w.outages))
 	}
@@ -41,9 +41,13 @@ func (m *machine) isExcused() bool {
 		m.w.excuses("a machine behind a route with a fault", m.route() != nil && m.route().faults.Load() > 0)
 }
 
-// excuses returns applies, and counts the uses of an excuse for the report of a campaign. A planned run has none.
+// excuses is exempts for the consequences of a fault. A planned run has none.
 func (w *world) excuses(what string, applies bool) bool {
-	applies = applies && !isPlanned(w.schedule)
+	return w.exempts(what, applies && !isPlanned(w.schedule))
+}
+
+// exempts returns applies, and counts the uses of an exemption for the report. Each check that is skipped or relaxed goes through it.
+func (w *world) exempts(what string, applies bool) bool {
 	if applies {
 		w.tally.add(excused+what, 1)
 	}

@@ -178,8 +178,8 @@ func (w *world) checkSettings(machine string, got, folder settings) error {
 	switch {
 	case maps.Equal(got, folder):
 	case isCandidate && maps.Equal(got, w.withRelease(folder, got.version())):
-	case isCandidate && kindOf(got.version()) != goodRelease: // its service may be unable to load later edits
-	case w.unfinishedRelease(folderPrefix) != 0: // machines have all of it, and the folder has not
+	case w.exempts("a service with a bad candidate", isCandidate && kindOf(got.version()) != goodRelease): // it may not load later edits
+	case w.exempts("a folder with a part of a release", w.unfinishedRelease(folderPrefix) != 0): // machines have all of it
 	default:
 		return fmt.Errorf("%s has %v, but the folder has %v", machine, got, folder)
 	}

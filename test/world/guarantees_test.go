@@ -20,11 +20,11 @@ const (
 	completeWatches                         // world.checkHistory, session.endWatch
 	oneLockHolder                           // lockHolders.acquired, process.checkLoss
 	jobsOnce                                // jobs.checkOnce
-	noLostJob                               // jobs.doneCheck
+	noLostJob                               // jobs.doneCheck, jobs.attempted, process.checkLoss, program.enqueueBatch
 	progress                                // world.checkPrograms, world.checkWorkers, runRoutine, world.startProbes, world.startStreams
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery, world.expectRemoval
-	containedReleases                       // pipeline.expect, releases.reached, override, world.checkSubfolder
+	containedReleases                       // pipeline.expect, world.reached, pickyRelease.checkReach, override, world.checkSubfolder
 	separateTeams                           // world.checkHistory, trespass, world.checkTeams
 	boundedGrowth                           // world.checkClientLeaks, world.checkServerLeaks, world.monitorTraffic
 	invisibleWork                           // world.unnoticed
@@ -222,7 +222,8 @@ func (w *world) checkDeregistration() {
 // has false. It passes if no instance is sure to be healthy, since silent ones then get the traffic.
 func (w *world) checkResolved(want map[string]bool) error {
 	judged := slices.DeleteFunc(slices.Clone(w.programNames()), func(name string) bool { return w.machines[name].isExcused() })
-	if !slices.ContainsFunc(judged, func(name string) bool { return w.machines[name].isHealthy() }) {
+	hasHealthy := slices.ContainsFunc(judged, func(name string) bool { return w.machines[name].isHealthy() })
+	if w.exempts("the list of a service without a healthy instance", !hasHealthy) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)

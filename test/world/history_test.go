@@ -93,14 +93,15 @@ func (h *history) counts() map[string]int {
 }
 
 // excuseReads exempts reads from G1 until end is called, since a superseded cluster still serves its data.
-func (h *history) excuseReads() (end func()) {
+func (w *world) excuseReads() (end func()) {
+	h := &w.history
 	set := func(superseded bool) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.superseded = superseded
 		h.generations[len(h.generations)-1].SetSuperseded(superseded)
 	}
-	set(true)
+	set(w.exempts("the reads during a cutover", true))
 	return func() { set(false) }
 }
 
@@ -239,7 +240,7 @@ func (w *world) checkHistory() {
 		return nil
 	})
 	w.checkLedgers()
-	if w.isCalmSince(w.now() - 3*model.LeaseSecondsMax*time.Second) {
+	if !w.exempts("the expiry of generated leases beside a fault", !w.isCalmSince(w.now()-3*model.LeaseSecondsMax*time.Second)) {
 		w.broken(linearizableKeys, g.CheckExpiry(5*time.Second))
 	}
 }

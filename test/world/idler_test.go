@@ -107,7 +107,7 @@ func (i idler) resolve() (check func()) {
 			r, err := i.client.Register(i.ctx, idlerName, in, nil)
 			i.w.broken(freshDiscovery, err)
 			expect(in)
-			if r.Close() != nil {
+			if i.w.exempts("an idle list after a failed deregistration", r.Close() != nil) {
 				return // a silent instance gets the traffic while there is no other
 			}
 		}

@@ -17,15 +17,29 @@ type jobs struct {
 
 	withOwnKey atomic.Int64 // the number whose idempotency key the producer has chosen
 	blocked    atomic.Bool  // no handler returns
+	hazards    hazards
 }
 
 type job struct {
+	created      time.Time // before its enqueue
 	added        time.Time
 	ids          []int64
 	acknowledged bool
 	kept         bool // no restore can have removed it
 	done         bool
+
+	attempts, spent, lost int // the highest attempt so far, and what became of earlier ones; see jobs.attempted
 }
+
+// create records that a job is about to be enqueued, and returns its body.
+func (js *jobs) create(body string) string {
+	js.mu.Lock()
+	defer js.mu.Unlock()
+	js.note(body, 0).created = time.Now()
+	return body
+}
+
+func (w *world) newJob() (body string) { return w.jobs.create(w.newName("job")) }
 
 // note records the ID of a job, which may be 0 for an unknown one. The caller holds mu.
 func (js *jobs) note(body string, id int64) *job {
@@ -139,7 +153,8 @@ func (l *lockHolders) acquired(next holder) error {
 	last := l.last
 	l.last = next
 	switch {
-	case last.process == nil || last.era != next.era:
+	case last.process == nil:
+	case next.process.w.exempts("the order of two lock holders across a restore", last.era != next.era):
 	case last.isActive():
 		return fmt.Errorf("%s got the lock while %s holds it", next.process.name, last.process.name)
 	case next.token <= last.token:

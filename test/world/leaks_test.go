@@ -84,9 +84,9 @@ func (w *world) allowance(resource string) int {
 		return 0
 	case kind == "health monitors": // one for each endpoint with a pending call
 		return len(memberNames)
-	case (kind == "connections" || kind == "counted connections") && !w.Strict:
+	case (kind == "connections" || kind == "counted connections") && w.exempts("a few leaked connections", !w.Strict):
 		return 2
-	case kind == "goroutines" && !w.Strict:
+	case kind == "goroutines" && w.exempts("a few leaked goroutines", !w.Strict):
 		return 12
 	}
 	return 0

@@ -2,6 +2,9 @@ package world
 
 import (
 	"context"
+	"fmt"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -12,6 +15,8 @@ type pickyRelease struct {
 	kind   string // of the release that it resembles on other machines; it ends at most one process
 	canary atomic.Pointer[machine]
 	victim atomic.Pointer[machine] // the first on which it has failed
+
+	reached sync.Map // the names of the machines that have loaded it
 }
 
 func releasePicky(w *world, _ string, _ time.Duration) {
@@ -22,9 +27,28 @@ func releasePicky(w *world, _ string, _ time.Duration) {
 		p.picky.kind = pick(w.newRandom(), []string{sickRelease, crashingRelease, panickingRelease, exitingRelease})
 	}
 	w.rollOut(p, 0, isAlone)
+	if isAlone && p.picky.failure() == sickRelease {
+		w.broken(containedReleases, p.picky.checkReach(p.later[0], len(w.services())))
+	}
 	if p.picky.failure() != "" {
 		w.tally.add(succeeded+"picky-release", 1)
 	}
+}
+
+// checkReach returns an error if a release that fails on all machines but its canary has gone beyond its second stage.
+func (r *pickyRelease) checkReach(stage string, machines int) error {
+	limit := int(atoi(stage))
+	if percent, ok := strings.CutSuffix(stage, "%"); ok {
+		limit = (machines*int(atoi(percent)) + 99) / 100
+	}
+	var names []any
+	for name := range r.reached.Range {
+		names = append(names, name)
+	}
+	if len(names) > limit {
+		return fmt.Errorf("a release that fails in the stage %s has reached %v", stage, names)
+	}
+	return nil
 }
 
 // failure returns the kind of failure that has occurred, or "". r may be nil.

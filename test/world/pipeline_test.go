@@ -137,7 +137,8 @@ func (w *world) rollOut(p *pipeline, observe time.Duration, isAlone bool) error 
 	if n := approvals.Load(); err == nil && n < required {
 		w.broken(containedReleases, fmt.Errorf("the release %s was promoted after %d of %d approvals", p.version, n, required))
 	}
-	if want := p.expect(conditions{w.isCalmSince(began), isAlone || isPlanned(w.schedule)}); want != mayDoEither {
+	want := p.expect(conditions{w.isCalmSince(began), isAlone || isPlanned(w.schedule)})
+	if !w.exempts("the outcome of a good rollout beside another step", want == mayDoEither) {
 		w.tally.add(checked+"rollouts that must "+string(want), 1)
 		if (err == nil) != (want == mustSucceed) {
 			w.broken(containedReleases, fmt.Errorf("the release %s (%s; startup %v; late failure %q) must %s, but has ended with: %v",

@@ -223,7 +223,7 @@ func (w *world) redirect(to map[netip.AddrPort]netip.AddrPort, delay time.Durati
 		addr := w.machines[name].addr
 		blocked[netip.AddrPortFrom(addr, clientPort)] = netip.AddrPortFrom(addr, 1)
 	}
-	defer w.history.excuseReads()() // G1 excludes the reads at a superseded source
+	defer w.excuseReads()() // G1 excludes the reads at a superseded source
 	w.redirection.end.Store(int64(w.now() + recoveryTime))
 	w.redirectClients(blocked, migratorName)
 	w.migrate("follow", "promote")

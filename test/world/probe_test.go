@@ -26,10 +26,10 @@ const (
 
 // leeway allows for a repeated election, unless the run is strict.
 func (w *world) leeway() time.Duration {
-	if w.Strict {
-		return 0
+	if w.exempts("the times of a single fault, by 2 s", !w.Strict) {
+		return 2 * time.Second
 	}
-	return 2 * time.Second
+	return 0
 }
 
 // watchFailoverTime allows an idle watch in a large fleet the five seconds of docs/reference/scale.md to leave its member, instead of one.
@@ -46,7 +46,7 @@ const settleTime = 5 * time.Second
 // startProbes starts a client of the members and one of the proxy, for a single fault that is about to strike a target. None of
 // their writes may fail, and each must reach their watch within failoverTime. They continue for a moment after stop is called.
 func (w *world) startProbes(target string) (stop func()) {
-	if w.hasLostMember() || w.isDisturbed() || target == previousRole {
+	if w.exempts("the times of a fault that may follow another", w.hasLostMember() || w.isDisturbed() || target == previousRole) {
 		return func() {}
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, recoveryTime)

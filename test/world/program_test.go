@@ -140,7 +140,7 @@ func (p *program) enqueue(ctx context.Context) error {
 
 func (p *program) enqueueOne(ctx context.Context) {
 	w := p.w
-	body, era := w.newName("job"), w.era.Load()
+	body, era := w.newJob(), w.era.Load()
 	o := &client.EnqueueOptions{Attempts: 1000}
 	switch random := w.newRandom(); random.IntN(8) {
 	case 0:
@@ -152,7 +152,7 @@ func (p *program) enqueueOne(ctx context.Context) {
 			p.succeed("enqueue")
 		}
 	case 2:
-		p.enqueueBatch(ctx, body, w.newName("job"), w.newName("job"))
+		p.enqueueBatch(ctx, body, w.newJob(), w.newJob())
 		return
 	}
 	id, err := p.client.Enqueue(ctx, queueName, []byte(body), o)
@@ -183,10 +183,17 @@ func (p *program) enqueueBatch(ctx context.Context, bodies ...string) {
 
 // work handles jobs. The first attempt at every tenth job fails.
 func (p *program) work(ctx context.Context) error {
+	context.AfterFunc(ctx, func() {
+		if p.faults.Load() == 0 { // otherwise the fault accounts for it
+			p.w.jobs.hazards.abandonClaim()
+		}
+	})
 	err := p.client.Work(ctx, queueName, func(ctx context.Context, j client.Job) error {
+		fails := j.Attempt == 1 && j.ID%10 == 0
 		p.w.jobs.delivered(string(j.Body), j.ID, false)
+		p.w.broken(noLostJob, p.w.jobs.attempted(string(j.Body), j.Attempt, fails))
 		defer p.checkLoss(ctx, noLostJob)
-		if !p.act(ctx, workerRole, 200*time.Millisecond) || j.Attempt == 1 && j.ID%10 == 0 {
+		if !p.act(ctx, workerRole, 200*time.Millisecond) || fails {
 			return errors.New("the job has failed")
 		}
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
@@ -212,7 +219,7 @@ func (m *machine) concurrency() int {
 // checkLoss checks the context of a lock or a job. Only a restore deletes either, so the holder must stop by its own clock
 // before the cluster can tell it that its lease has ended.
 func (p *process) checkLoss(holding context.Context, g guarantee) {
-	if cause := context.Cause(holding); errors.Is(cause, tenure.ErrGone) && p.w.era.Load() == 0 {
+	if cause := context.Cause(holding); errors.Is(cause, tenure.ErrGone) && !p.w.exempts("a lease that ends early after a restore", p.w.era.Load() != 0) {
 		p.w.broken(g, fmt.Errorf("%s has worked beyond its lease: %w", p.name, cause))
 	} else if errors.Is(cause, client.ErrLost) {
 		p.w.unnoticed(fmt.Errorf("%s: %w", p.name, cause))
@@ -242,7 +249,7 @@ func (p *program) lock(ctx context.Context) error {
 		defer l.Unlock() // after an error, the lock expires
 		defer p.checkLoss(l.Context(), oneLockHolder)
 		p.succeed("lock")
-		if w.era.Load() == era {
+		if !w.exempts("a lock that was acquired during a restore", w.era.Load() != era) {
 			w.broken(oneLockHolder, w.lock.acquired(holder{p.process, l.Context(), l.Token(), era}))
 		}
 		holding, cancel := context.WithCancel(l.Context())

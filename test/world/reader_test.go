@@ -53,10 +53,12 @@ func readSlowly(w *world, server string, length time.Duration) {
 	began, compactions := w.now(), w.compactions.Load()
 	ctx, cancel := context.WithTimeout(p.ctx, min(length, recoveryTime)+30*time.Second)
 	defer cancel()
-	switch err := r.run(ctx, min(length, recoveryTime)); {
+	err = r.run(ctx, min(length, recoveryTime))
+	isUndisturbed := w.isCalmSince(began-recoveryTime) && !w.machines[server].isExcused() && w.compactions.Load() == compactions && compactions%2 == 0
+	switch {
 	case err == nil:
 		w.tally.add(succeeded+"slow-reader", 1)
-	case w.isCalmSince(began-recoveryTime) && !w.machines[server].isExcused() && w.compactions.Load() == compactions && compactions%2 == 0:
+	case !w.exempts("a slow reader beside a fault", !isUndisturbed):
 		w.broken(progress, fmt.Errorf("a slow reader of %s fails without a fault: %w", server, err))
 	default:
 		w.logf("the slow reader has failed: %v", err)
@@ -114,7 +116,7 @@ func (r slowReader) expect(g guarantee, pairs []*mvccpb.KeyValue, version int64)
 		isRight = isRight && string(pair.Key) == r.key(i) && pair.Version == version && string(pair.Value) == r.value(version)
 		got = append(got, fmt.Sprintf("%s in version %d", pair.Key, pair.Version))
 	}
-	if !isRight && r.w.outlasts(r.era) && !r.w.membersFollow.Load() {
+	if !isRight && !r.w.exempts("a slow reader across a restore", !r.w.outlasts(r.era) || r.w.membersFollow.Load()) {
 		r.w.broken(g, fmt.Errorf("a slow reader expects %d keys in version %d, but gets %v", readerKeys, version, got))
 	}
 }

@@ -50,7 +50,7 @@ type service struct {
 // machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
 // as a restarted process would.
 func (s *service) machine() string {
-	if w := s.p.w; s.original != "" && (!w.isCalmSince(s.started-recentTime) || w.machines[s.original].isExcused()) {
+	if w := s.p.w; s.original != "" && w.exempts("a clone beside a fault", !w.isCalmSince(s.started-recentTime) || w.machines[s.original].isExcused()) {
 		return s.original
 	}
 	return s.p.name
@@ -66,11 +66,14 @@ func (s *service) load(next settings) error {
 	}
 	w.broken(freshConfiguration, s.checkOrigin(next))
 	findsFiles := strings.HasPrefix(p.name, "agent") && s.loaded.Load() == nil // a killed sync may have replaced only some
-	if err := next.checkWhole(); err != nil && !findsFiles {
+	if err := next.checkWhole(); err != nil && !w.exempts("the files of a killed sync", findsFiles) {
 		w.broken(freshConfiguration, fmt.Errorf("%s: %w", p.name, err))
 	}
-	w.broken(containedReleases, w.releases.reached(next.version(), s.machine()))
+	w.broken(containedReleases, w.reached(next.version(), s.machine()))
 	w.releases.loaded.Store(next.version(), true)
+	if picky := w.releases.pipelineOf(next.version()).picky; picky != nil {
+		picky.reached.Store(p.name, true)
+	}
 	_, isCandidate := w.releases.candidates.Load(next.version())
 	if s.original != "" {
 		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.version())) })
@@ -184,7 +187,8 @@ type victim struct {
 
 // reached records that a machine got a version. A bad one may reach the machines of its first stage. All its retries
 // together may replace one of them, if that has left.
-func (r *releases) reached(version, machine string) error {
+func (w *world) reached(version, machine string) error {
+	r := &w.releases
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if version == "" || kindOf(version) == goodRelease || r.victims[version][machine] != nil {
@@ -197,7 +201,8 @@ func (r *releases) reached(version, machine string) error {
 		r.victims[version] = map[string]*victim{}
 	}
 	victims, limit := r.victims[version], r.pipelineOf(version).canaries
-	if slices.ContainsFunc(slices.Collect(maps.Values(victims)), func(v *victim) bool { return v.hasLeft && v.retried && !v.isBlamed }) {
+	isReplaceable := func(v *victim) bool { return v.hasLeft && v.retried && !v.isBlamed }
+	if w.exempts("a canary that replaces one that has left", slices.ContainsFunc(slices.Collect(maps.Values(victims)), isReplaceable)) {
 		limit++
 	}
 	victims[machine] = new(victim)
@@ -314,7 +319,7 @@ func override(w *world, _ string, _ time.Duration) {
 		select {
 		case <-ended.(chan struct{}):
 		case <-time.After(limit):
-			if w.isCalmSince(began - recoveryTime) {
+			if !w.exempts("the time in which an edit ends a rollout beside a fault", !w.isCalmSince(began-recoveryTime)) {
 				w.broken(containedReleases, fmt.Errorf("the rollout of %s still runs %v after an edit of its key", version, limit))
 			}
 		}
@@ -384,7 +389,8 @@ func (w *world) applySubfolder() {
 func (w *world) checkSubfolder() error {
 	var difference string
 	for range 2 {
-		if difference, _ = w.operate(shopUser, "", "release diff %s", subfolderPrefix); difference == "" || w.unfinishedRelease(subfolderPrefix) != 0 {
+		if difference, _ = w.operate(shopUser, "", "release diff %s", subfolderPrefix); difference == "" ||
+			w.exempts("a folder with a part of a release", w.unfinishedRelease(subfolderPrefix) != 0) {
 			return nil
 		}
 	}

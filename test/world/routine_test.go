@@ -48,10 +48,10 @@ func runRoutine(w *world, name string, _ time.Duration) {
 			continue
 		}
 		w.logf("routine %s: %v", name, err)
-		if w.isCalmSince(began-recoveryTime) && w.compactions.Load() == compactions && compactions%2 == 0 {
+		isUndisturbed := w.isCalmSince(began-recoveryTime) && w.compactions.Load() == compactions && compactions%2 == 0
+		if !w.exempts("a routine beside a fault, until the end of the run", !isUndisturbed) {
 			w.broken(progress, fmt.Errorf("the routine %s fails without a fault: %w", name, err))
 		}
-		w.tally.add(excused+"a routine beside a fault, until the end of the run", 1)
 		w.postponed.Store(name, true)
 		return
 	}

@@ -168,7 +168,8 @@ func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 	output, found := executeOnce(t, s)
 	if found != nil && found.kind == "" && isStoppedByGRPC(output) {
 		t.Logf("the run starts over:\n%s", output)
-		return executeOnce(t, s)
+		output, found = executeOnce(t, s)
+		output += fmt.Sprintln(tallyMark, 1, excused+"a run in which gRPC has stopped virtual time")
 	}
 	return output, found
 }

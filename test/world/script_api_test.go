@@ -169,7 +169,7 @@ const queuePath = "/api/v1/queues/" + queueName
 func (s script) enqueue(ctx context.Context) {
 	w := s.w
 	w.repeat(ctx, 2*time.Second, func(random *rand.Rand) {
-		body, era := w.newName("job"), w.era.Load()
+		body, era := w.newJob(), w.era.Load()
 		w.jobs.withOwnKey.Add(1)
 		var job struct{ ID int64 }
 		send := func() error {
@@ -192,12 +192,19 @@ func (s script) enqueue(ctx context.Context) {
 func (s script) work(ctx context.Context) {
 	s.w.repeat(ctx, time.Second, func(random *rand.Rand) {
 		job, err := s.call(ctx, fmt.Sprintf("POST %s/take?wait=5s&ttl=%.0f", queuePath, ttl.Seconds()), "")
+		if err != nil { // the take has no idempotency key
+			s.w.jobs.hazards.abandonClaim()
+		}
 		if err != nil || job.Get("Kvorum-Receipt") == "" {
 			return
 		}
 		claim := queuePath + "/claims/" + job.Get("Kvorum-Receipt")
 		request := pick(random, []string{"DELETE " + claim, "DELETE " + claim, "PUT " + claim, "POST " + claim + "/release?delay=1"})
-		s.w.jobs.delivered(job.body, atoi(job.Get("Kvorum-Job")), strings.HasPrefix(request, "DELETE"))
-		_, _ = s.call(ctx, request, "") // otherwise the claim expires
+		isDone := strings.HasPrefix(request, "DELETE")
+		s.w.jobs.delivered(job.body, atoi(job.Get("Kvorum-Job")), isDone)
+		s.w.broken(noLostJob, s.w.jobs.attempted(job.body, int(atoi(job.Get("Kvorum-Attempt"))), !isDone))
+		if _, err := s.call(ctx, request, ""); err != nil && isDone { // it is not repeated
+			s.w.jobs.hazards.abandonClaim()
+		}
 	})
 }

@@ -123,7 +123,7 @@ func (c commandProtocol) watch(ctx context.Context, q *pb.WatchCreateRequest, re
 func (s script) enqueueCommand(ctx context.Context) {
 	w := s.w
 	w.repeat(ctx, 2*time.Second, func(*rand.Rand) {
-		body, era := w.newName("job"), w.era.Load()
+		body, era := w.newJob(), w.era.Load()
 		output, err := s.command(ctx, shopUser, "", "enqueue", queueName, body, "--attempts=1000", "-w", "json")
 		var job struct{ ID int64 }
 		if err == nil {

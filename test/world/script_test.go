@@ -86,7 +86,7 @@ func lockWith(acquire func(script, context.Context) (grant, func(context.Context
 			era := w.era.Load()
 			g, release, err := acquire(s, ctx)
 			holding, stop := context.WithCancel(ctx)
-			if err == nil && w.era.Load() == era && time.Since(g.began) < ttl {
+			if err == nil && !w.exempts("a lock that was acquired during a restore", w.era.Load() != era) && time.Since(g.began) < ttl {
 				expiry := time.AfterFunc(time.Until(g.began.Add(ttl)), stop)
 				w.broken(oneLockHolder, w.lock.acquired(holder{s.process, holding, g.token, era}))
 				pause.For(holding, between(random, 0, 2*time.Second))

@@ -74,18 +74,25 @@ func (s session) sendOne(running context.Context, random *rand.Rand, generate fu
 	}
 	if result == nil {
 		s.logf("%v: %v", o, err)
-		// A generated renewal bypasses the layer of the client that repeats it.
-		_, isRenewal := c.request.(*pb.LeaseKeepAliveRequest)
-		// The generator knows no quotas, so the careless team reaches its own without any planned work.
-		isOverQuota := s.user == carelessName && (coord.Is(err, faults.LeaseQuota) || coord.Is(err, faults.NoSpace))
-		// A write that fails in any case may end with an uncertain error, since clusters do not record that refusal.
-		isFutile := s.client.Access.IsFutileWrite(c.request) && ctx.Err() == nil
-		if s.protocol.name() == "client" && !isRenewal && !isOverQuota && !isFutile && running.Err() == nil {
+		if isPlanned(s.w.schedule) && s.protocol.name() == "client" && running.Err() == nil && !s.mayFail(ctx, c.request, err) {
 			s.w.unnoticed(fmt.Errorf("%v: %w", o, err))
 		}
 		pause.For(ctx, 200*time.Millisecond) // or else errors that come at once would multiply the load
 	}
 	return result != nil && err == nil
+}
+
+// mayFail reports whether G13 allows a request of package client to fail with an error. ctx is that of the call.
+func (s session) mayFail(ctx context.Context, request proto.Message, err error) bool {
+	// A generated renewal bypasses the layer of the client that repeats it.
+	_, isRenewal := request.(*pb.LeaseKeepAliveRequest)
+	// The generator knows no quotas, so the careless team reaches its own without any planned work.
+	isOverQuota := s.user == carelessName && (coord.Is(err, faults.LeaseQuota) || coord.Is(err, faults.NoSpace))
+	// A write that fails in any case may end with an uncertain error, since clusters do not record that refusal.
+	isFutile := s.client.Access.IsFutileWrite(request) && ctx.Err() == nil
+	return s.w.exempts("a failed renewal on a stream of its own", isRenewal) ||
+		s.w.exempts("a request of the careless team beyond its quota", isOverQuota) ||
+		s.w.exempts("an uncertain outcome of a write that must be refused", isFutile)
 }
 
 // send sends rounds of generated requests from several goroutines.

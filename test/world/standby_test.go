@@ -155,7 +155,7 @@ func (w *world) hadOnlyCutover(d time.Duration) bool {
 func (w *world) promote(to map[netip.AddrPort]netip.AddrPort, delay time.Duration, retire func() (resume func())) func() {
 	w.awaitReplication()
 	w.tally.add(excused+"reads at a superseded source", 1)
-	defer w.history.excuseReads()()
+	defer w.excuseReads()()
 	checkLock := w.holdLockAtSource()
 	w.migrate("follow", "promote")
 	time.Sleep(delay)

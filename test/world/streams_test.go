@@ -13,7 +13,7 @@ import (
 // fault or planned step. That client does not open such a stream again once a member has reported that it has no leader, so a short
 // election must end none of them. They continue for a moment after stop is called.
 func (w *world) startStreams(s step) (stop func()) {
-	if w.hasLostMember() || w.isDisturbed() || s.Target == previousRole {
+	if w.exempts("the streams during a fault that may follow another", w.hasLostMember() || w.isDisturbed() || s.Target == previousRole) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(w.ctx)

@@ -26,7 +26,7 @@ const (
 	lowered   = "lowered: "   // runs, by limit
 	reached   = "reached: "   // uses of the path beyond a limit
 	checked   = "checked: "
-	excused   = "excused: " // checks that were skipped or relaxed; see world.excuses
+	excused   = "excused: " // checks that were skipped or relaxed; see world.exempts
 )
 
 const (
@@ -66,6 +66,7 @@ func (w *world) printTally() {
 	t.add(passedRuns, 1)
 	t.add(simulatedTime, int64(w.now().Seconds()))
 	w.tallyHistory()
+	w.tallyJobs()
 	for _, limit := range knob.Limits {
 		t.add(lowered+limit.Name, int64(min(1, w.Limits[limit.Name])))
 		t.add(reached+limit.Name, limit.Reached())

@@ -189,13 +189,17 @@ func (w *world) checkTimeLocked(activity string, began time.Duration) error {
 	if !isKnown { // a pod, whose first calls also wait for its proxy
 		usual = time.Second + 40*w.latency()
 	}
+	limit, took := usual+extraTime, w.now()-began
+	if took <= limit {
+		return nil
+	}
 	if w.redirection.isDistant.Load() {
-		usual += 20 * w.standbyDistance()
+		limit += 20 * w.standbyDistance()
 	}
-	if took := w.now() - max(began, time.Duration(w.redirection.end.Load())); took > usual+extraTime {
-		return fmt.Errorf("it has taken %v, and usually takes up to %v", took, usual)
+	if w.exempts("a late call or job during a cutover", min(took, w.now()-time.Duration(w.redirection.end.Load())) <= limit) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("it has taken %v, and usually takes up to %v", took, usual)
 }
 
 func (t tenant) addJob(random *rand.Rand) {
@@ -207,7 +211,8 @@ func (t tenant) addJob(random *rand.Rand) {
 	w.tenancy.mu.Lock()
 	w.tenancy.waiting[body] = 0
 	w.tenancy.mu.Unlock()
-	if w.upgrade.isPending.Load() && (w.burstSteps.Load() > 0 || delay > 0) { // the others run before the first step
+	mayMeetStep := w.burstSteps.Load() > 0 || delay > 0
+	if w.exempts("the time and attempts of a job in an earlier data format", w.upgrade.isPending.Load() && mayMeetStep) {
 		t.addUntimedJob(body, delay)
 		return
 	}
@@ -248,7 +253,10 @@ func (w *world) checkDueJobs() error {
 	w.tenancy.mu.Lock()
 	defer w.tenancy.mu.Unlock()
 	for body, due := range w.tenancy.waiting {
-		if err := w.checkTimeLocked(deliveryActivity, due); due > 0 && err != nil {
+		if due == 0 {
+			continue
+		}
+		if err := w.checkTimeLocked(deliveryActivity, due); err != nil {
 			return fmt.Errorf("%s has reached no worker: %w", body, err)
 		}
 	}
