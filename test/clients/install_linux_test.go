@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +19,8 @@ const (
 	trustStore = "ca.p12"                  // in the working directory of a program
 )
 
+var libraries = flag.String("libraries", "../../clients", "the folder named clients that has the source of the libraries")
+
 // An installation is a directory outside the checkout with the packages, and with the programs that use them.
 type installation string
 
@@ -32,11 +35,13 @@ func install(t *testing.T) installation {
 		testenv.Missing(t, "python3 has no pip")
 	}
 	dir := t.TempDir()
-	builder := exec.CommandContext(t.Context(), "go", "run", "-C", "../../tools", "./clients", "-out", dir)
-	builder.Env = testenv.CallerEnviron()
-	if out, err := builder.CombinedOutput(); err != nil {
-		t.Fatalf("build the packages: %v: %s", err, out)
+	builder := filepath.Join(t.TempDir(), "builder")
+	compile := exec.CommandContext(t.Context(), "go", "build", "-C", "../../tools", "-o", builder, "./clients")
+	compile.Env = testenv.CallerEnviron()
+	if out, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("compile the builder of the packages: %v: %s", err, out)
 	}
+	run(t, *libraries, builder, "-out", dir) // it reads ../clients
 	for _, programs := range []string{"../../examples/python", "../../examples/node", "../../examples/java", "testdata"} {
 		cluster.Must(t, os.CopyFS(dir, os.DirFS(programs)))
 	}
@@ -87,10 +92,10 @@ func (in installation) languages() []language {
 }
 
 // withGo adds package client to the libraries.
-func withGo(t *testing.T, libraries []language) []language {
+func withGo(t *testing.T, others []language) []language {
 	self, err := os.Executable()
 	cluster.Must(t, err)
-	return append(libraries, language{name: "go", runtime: []string{self}, driver: driveArgument, program: filepath.Base(self)})
+	return append(others, language{name: "go", runtime: []string{self}, driver: driveArgument, program: filepath.Base(self)})
 }
 
 func (l language) String() string { return l.name }

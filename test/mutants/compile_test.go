@@ -17,7 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
-// TestMutants_Compile keeps a refactoring from disarming a mutant: each must apply to its file, and its package must
+// TestMutants_Compile keeps a refactoring from disarming a mutant: each must apply to its file, and a Go package must
 // pass the type checker, which reports the same errors as a build in a fraction of the time.
 func TestMutants_Compile(t *testing.T) {
 	testenv.Full(t)
@@ -32,7 +32,7 @@ func TestMutants_Compile(t *testing.T) {
 			t.Error(err)
 			continue
 		}
-		for part := &m; part != nil; part = part.and {
+		for part := &m; part != nil && !part.isInLibrary(); part = part.and {
 			p := packages[path.Join(module, path.Dir(part.file))]
 			files, err := o.parse(positions, p)
 			if err == nil {
@@ -58,7 +58,7 @@ type listedPackage struct {
 func listPackages(t *testing.T, root string) map[string]listedPackage {
 	args := []string{"list", "-export", "-deps", "-json=ImportPath,Dir,GoFiles,Export"}
 	for _, m := range mutants {
-		for part := &m; part != nil; part = part.and {
+		for part := &m; part != nil && !part.isInLibrary(); part = part.and {
 			args = append(args, "./"+path.Dir(part.file))
 		}
 	}

@@ -1,5 +1,7 @@
 package mutants
 
+import "slices"
+
 // A mutant is a deliberate mistake, made by replacing code.
 type mutant struct {
 	name string
@@ -33,7 +35,9 @@ var (
 	witnessSimulation    = suite{"test/sim", "^TestWitnessSeeds$"}
 )
 
-var mutants = []mutant{
+var mutants = slices.Concat(coreMutants, applicationMutants, libraryMutants)
+
+var coreMutants = []mutant{
 	// The claims and delays of queues.
 	{
 		name: "a take reports too long a wait",

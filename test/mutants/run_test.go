@@ -38,6 +38,9 @@ func TestMutants(t *testing.T) {
 				}
 
 				args := []string{"-test.run", s.tests, "-test.failfast"}
+				if m.isInLibrary() {
+					args = append(args, "-libraries", o.copyLibraries(t, root))
+				}
 				if s.dir == simulation.dir {
 					args = append(args, "-runs", *seeds, "-failures", "1")
 				}
