@@ -6,17 +6,17 @@ var applicationMutants = []mutant{
 	{
 		name: "the finder trusts a part of the claims",
 		like: "after jobs were deleted by hand, two workers get the same job",
-		file: "internal/format/queueplan/find.go",
+		file: "internal/rules/queueplan/find.go",
 		edits: []string{
 			`id <= known &&`,
 			`known >= 0 &&`,
 		},
-		foundBy: []suite{{"internal/format/queueplan", "^TestFinder_PassesOverClaimsThatItHasNotRead$"}},
+		foundBy: []suite{{"internal/rules/queueplan", "^TestFinder_PassesOverClaimsThatItHasNotRead$"}},
 	},
 	{
 		name: "a host trusts its cursor",
 		like: "at etcd, a released job is never taken again",
-		file: "internal/format/queueplan/find.go",
+		file: "internal/rules/queueplan/find.go",
 		edits: []string{
 			`f.search(below, lower)`,
 			`f.search(below, Reading{{}, {}, {}})`,
