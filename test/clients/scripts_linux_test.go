@@ -189,7 +189,8 @@ func (s scripted) checkRepetition() {
 	statuses, keys := []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}, make(chan string, 100)
 	s.serve(func(w http.ResponseWriter, r *http.Request) {
 		earlier := len(keys)
-		if offer(keys, r.Header.Get("Idempotency-Key")); earlier < len(statuses) {
+		offer(keys, r.Header.Get("Idempotency-Key"))
+		if earlier < len(statuses) {
 			fail(w, statuses[earlier])
 		} else {
 			succeed(w, r, "")

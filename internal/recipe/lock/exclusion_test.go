@@ -13,10 +13,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
@@ -49,7 +49,7 @@ func TestRoutes_ReportAWaitThatEndsWhenTheTTLBegins(t *testing.T) {
 		s.Store = s.Client(delayTransactions)
 		sent := time.Now()
 		var g granted
-		response := s.Routes(NewModule(coord.Host{}))("POST /api/v1/locks/l?ttl=10", "", http.StatusOK)
+		response := s.Routes(NewModule(route.Host{}))("POST /api/v1/locks/l?ttl=10", "", http.StatusOK)
 		if err := json.Unmarshal(response.Body.Bytes(), &g); err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestRoutes_RejectAFencedWriteWhoseLockEndsOnItsWay(t *testing.T) {
 			}
 			return c.Execute()
 		})
-		do := s.Routes(NewModule(coord.Host{}))
+		do := s.Routes(NewModule(route.Host{}))
 		do("PUT /api/v1/fenced?key=k&fence="+Fence{g.Name, g.Token}.String(), "late", http.StatusPreconditionFailed)
 		wantKeys(t, s)
 	})
@@ -166,7 +166,8 @@ func TestAcquire_WaiterThatIsDeletedInALaterFragmentDoesNotHold(t *testing.T) {
 		client.Watch = fragmenting{client.Watch}
 		w := startWaiter(t, client, Request{Name: "l"})
 		s.Write(kv.Delete(holder), kv.Delete(get(t, s.Store, "l").Waiters[0].Key))
-		if <-w.done; w.err != ErrDropped {
+		<-w.done
+		if w.err != ErrDropped {
 			t.Errorf("the waiter has the error %v", w.err)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/route"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 	"github.com/kvorum/kvorum/metric"
 )
@@ -23,7 +24,7 @@ const beatRequest = "PUT /api/v1/services/web/n1?"
 
 // serve runs a module whose catalog follows a store. The result sends a request that must succeed, and returns the response's body.
 func (c contest) serve(store coord.Store) (_ *Module, send func(request string) string) {
-	m := New(coord.Host{Store: store, Metrics: new(metric.Registry), Logger: slog.New(slog.DiscardHandler)})
+	m := New(route.Host{Store: store, Metrics: new(metric.Registry), Logger: slog.New(slog.DiscardHandler)})
 	var running sync.WaitGroup
 	running.Go(func() { m.Run(c.Context()) })
 	c.Cleanup(running.Wait)
@@ -111,7 +112,7 @@ func TestStreams_DoNotReuseAStreamThatWasInUseWhenTheOthersWereClosed(t *testing
 			used []context.Context
 		)
 		defer pool.close()
-		r := &coord.Request{Store: c.store.Client(func(call memstore.Call) error {
+		r := &route.Request{Store: c.store.Client(func(call memstore.Call) error {
 			if used = append(used, call.Context); len(used) == 2 {
 				pool.closeOld()
 			}
