@@ -8,8 +8,8 @@ var applicationMutants = []mutant{
 		like: "after jobs were deleted by hand, two workers get the same job",
 		file: "internal/rules/queueplan/find.go",
 		edits: []string{
-			`id <= known &&`,
-			`known >= 0 &&`,
+			`id > known ||`,
+			`known < 0 ||`,
 		},
 		foundBy: []suite{{"internal/rules/queueplan", "^TestFinder_PassesOverClaimsThatItHasNotRead$"}},
 	},
@@ -100,8 +100,8 @@ var applicationMutants = []mutant{
 		like: "a failed release blocks the lock until its process ends",
 		file: "internal/recipe/lock/hold.go",
 		edits: []string{
-			`h.drop()`,
-			``,
+			`defer drop()`,
+			`_ = drop`,
 		},
 		foundBy: []suite{{"internal/recipe/lock", "^TestRelease_EndsTheHeartbeatsEvenIfItFails$"}},
 	},

@@ -120,6 +120,7 @@ func TestRelease_EndsTheHeartbeatsEvenIfItFails(t *testing.T) {
 		client, cut := partitionable(s)
 		client.Holdings = new(heartbeat.Holdings)
 		h := hold(t, client, Request{Name: "l"})
+		time.Sleep(h.Period()) // a shorter hold has no heartbeats
 		cut.Store(true)
 		if h.Release(t.Context()) == nil {
 			t.Fatal("the release has succeeded")

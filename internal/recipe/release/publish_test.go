@@ -110,7 +110,7 @@ func TestRollout_GrantsNoGraceAfterACheckHasPassed(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.publish("a=1")
 		var release, checks atomic.Int64 // the installed release, and its checks
-		follower := &Follower{
+		r := &Subscriber{
 			Machine: "m", Failed: func(err error) error { return err }, Reported: func(machines.Report, error, bool) {},
 			Targets: []*Target{{
 				Name: f.Prefix, Prefixes: []string{f.Prefix}, HealthGrace: time.Minute,
@@ -130,9 +130,9 @@ func TestRollout_GrantsNoGraceAfterACheckHasPassed(t *testing.T) {
 				Done: func(*Snapshot, error) (time.Duration, error) { return 0, nil },
 			}},
 		}
-		must(t, follower.Prepare())
+		must(t, r.Prepare())
 		var running sync.WaitGroup
-		running.Go(func() { _ = follower.Run(t.Context(), f.Store, f.Timeout) }) // it ends with the test
+		running.Go(func() { _ = r.Run(t.Context(), f.Store, f.Timeout) }) // it ends with the test
 		t.Cleanup(running.Wait)
 		time.Sleep(time.Second)
 		wantError(t, f.start("a=2", "1")(), "m: check 3 fails")
