@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,6 +118,26 @@ func TestSiblings_OneFailureEndsARollout(t *testing.T) {
 		releaseColour(c.Admin(), "red", oneStage).Ends(1, "too bright")
 		releaseColour(c.Admin(), "red", "--wait").Ends(1, "too bright")
 		releaseColour(c.Admin(), "green", oneStage).Ends(0, "")
+	})
+}
+
+func TestSiblings_RecoverOnlyWhenAllHaveLeftTheCandidate(t *testing.T) {
+	withWorkers(t, func(t *testing.T, c *cluster.Cluster, u cluster.User) {
+		var slowHas atomic.Value
+		startWorker(u, "host", "strict", func(colour string) string {
+			time.Sleep(100 * time.Millisecond) // its sibling receives the candidate too
+			return map[string]string{"red": "too bright"}[colour]
+		})
+		startWorker(u, "host", "slow", func(colour string) string {
+			if slowHas.Store(colour); colour == "red" {
+				time.Sleep(4 * time.Second)
+			}
+			return ""
+		})
+		releaseColour(c.Admin(), "red", oneStage).Ends(1, "Recovered: web1")
+		if colour := slowHas.Load(); colour != "blue" {
+			t.Errorf("the machine has recovered while a worker has %s", colour)
+		}
 	})
 }
 

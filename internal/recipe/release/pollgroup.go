@@ -125,13 +125,21 @@ func (g *groupPoll) report(r reporting) machines.Report {
 	if !g.own.Stopping || g.own.Error != "" || len(all) == 0 {
 		all = append(all, g.own)
 	}
-	return r.compose(slices.MinFunc(all, func(a, b poller) int {
+	report := r.compose(slices.MinFunc(all, func(a, b poller) int {
 		return cmp.Or(
 			cmp.Compare(a.rank(r.offer), b.rank(r.offer)),
 			cmp.Compare(a.last.revision, b.last.revision), cmp.Compare(a.last.round, b.last.round),
 			cmp.Compare(a.Sibling.ID, b.Sibling.ID), // all polls must choose the same one
 		)
 	}))
+	report.Trying = report.Trying || slices.ContainsFunc(all, func(p poller) bool { return p.triesWithdrawn(r.offer) })
+	return report
+}
+
+// triesWithdrawn reports whether a process has received a candidate that has since ended, and has not polled again. Its last poll
+// then matches the offer, although it may serve the candidate, so the machine has not recovered (RO8).
+func (p poller) triesWithdrawn(offer assignment) bool {
+	return p.sent.IsCandidate() && p.sent != p.last && p.sent.rollout != offer.rollout
 }
 
 // rank is lowest for the processes that most need to be reported.
