@@ -91,6 +91,30 @@ class Fork(unittest.TestCase):
         until(lambda: statuses(self.prefix) == ["current"])
         self.assertEqual(store.get(self.name), b"new")
 
+    def test_a_change_is_not_confirmed_before_a_child_that_was_forked_during_it_has_it(self):
+        self.run_program("""
+            import threading
+            parent, applying, forked = os.getpid(), threading.Event(), threading.Event()
+            def apply(keys):
+                if os.getpid() != parent:
+                    time.sleep(4)
+                    client.put(name, keys["value"])
+                elif keys["value"] == "new":
+                    applying.set()
+                    forked.wait()
+            client.follow(prefix, "m", name, apply)
+            applying.wait()
+            if os.fork():
+                forked.set()
+                say("forked")
+            time.sleep(600)
+        """)
+        until(lambda: statuses(self.prefix) == ["current"])
+        store.put(self.prefix + "value", "new")
+        self.expect("forked")
+        until(lambda: statuses(self.prefix) == ["current"])
+        self.assertEqual(store.get(self.name), b"new")
+
     def test_a_lock_stays_with_the_parent(self):
         self.run_program("""
             with client.lock(name) as (fence, check):

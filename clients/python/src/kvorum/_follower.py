@@ -10,7 +10,7 @@ from ._errors import RejectedError, describe
 from ._folder import Content, Folder
 from ._process import Sibling, is_helper
 from ._tasks import Finished, Task, Tasks, failure_of, log
-from ._timing import BRIEF_RETRY, FORK, WAIT
+from ._timing import BRIEF_RETRY, JOIN, WAIT
 from ._transport import Transport
 
 
@@ -68,6 +68,8 @@ class Follower:
         self._in_use = False  # of that content
         self._healthy = False
         self._changing = False  # the application may have other content than these fields say
+        self._confirmable_at = -float("inf")  # the time.monotonic() by which the children with earlier content have polled
+        self._inherited_version = ""  # what a child reports until it has content, if it was forked during a change
         self._failure: dict[str, object] = {}  # the parameters that report it
         self._reported: dict[str, object] = {}  # by the previous poll
         self._interrupted = False  # a callback has failed while the client was closing
@@ -86,11 +88,12 @@ class Follower:
         self._configured = threading.Event()  # a thread of the parent may have held its lock
         self._configured.set()
         self._started, self._is_helper = True, is_helper()
-        self._is_new_child = True
+        self._is_new_child, self._confirmable_at = True, -float("inf")
         if not self._is_helper:
             self._tasks.observe_exit()
         if self._changing:
-            self._seen, self._base, self._in_use = None, None, False
+            self._seen, self._base, self._in_use, self._failure = None, None, False, {}
+            self._inherited_version = str(self._reported.get("version", ""))
         return True
 
     def _refuse_to_resume(self) -> bool:
@@ -119,13 +122,15 @@ class Follower:
             self._configured.set()
 
     def _report(self) -> dict[str, object]:
-        return {**self._identity, **self._failure, "version": self._seen.version if self._seen else ""}
+        return {**self._identity, **self._failure, "version": self._seen.version if self._seen else self._inherited_version}
 
     def _poll(self) -> Content:
+        if not self._failure and self._tasks.closing.wait(max(0, self._confirmable_at - time.monotonic())):
+            raise Finished
         self._reported = self._report()
         is_idle = not self._needs_check() and not self._is_new_child
         query = {**self._reported, "wait": WAIT if is_idle else 0 if self._is_new_child else 1}
-        headers = {**self._sibling.headers(), "Prefer": "return=minimal"}
+        headers = {**self._sibling.headers(), **({"Prefer": "return=minimal"} if self._seen else {})}
         try:
             response = self._transport.send("POST", "folder", query, headers=headers, retry_for=BRIEF_RETRY, abortable=is_idle)
         except RejectedError as error:
@@ -168,9 +173,8 @@ class Follower:
         if not content.candidate:
             self._base = content
         self._changing = False
+        self._confirmable_at = self._tasks.last_fork + JOIN
         self._configured.set()
-        # Until then, the server may not know a child that was forked with the previous content.
-        self._tasks.closing.wait(max(0, self._tasks.last_fork + 3 * FORK - time.monotonic()))
 
     def _needs_check(self) -> bool:
         return self._seen is not None and self._in_use and (self._seen.candidate or not self._healthy)

@@ -85,7 +85,7 @@ class Tasks:
         """Resume the tasks if this is a new child. Some servers, such as uWSGI, fork without running Python's hooks."""
         if self.pid == os.getpid():
             return
-        self.parent, self.pid = self.pid, os.getpid()
+        self.parent, self.pid, self.last_fork = self.pid, os.getpid(), -float("inf")
         inherited, self._threads = self._threads, {}
         was_closed, self.closing = self.closing.is_set(), threading.Event()  # a thread of the parent may have held its lock
         if was_closed:
