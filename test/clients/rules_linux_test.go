@@ -4,6 +4,8 @@ package clients
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,6 +40,7 @@ var rules = []rule{
 	{name: "the wait for a lock", check: checkLockWait, lastRelease: true},
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
 	{name: "many jobs", check: checkManyJobs, lastRelease: true},
+	{name: "uncertain jobs", check: checkUncertainJobs, except: "go"}, // it does not use HTTP
 	{name: "a broken worker", check: checkBrokenWorker},
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
@@ -111,6 +114,33 @@ func checkManyJobs(d driver) {
 	d.admin.Want("GET queues/"+d.id+"/jobs/502", "", 200, "503")
 	if got := d.send("many", d.id+"-invalid", "3", "5000")(); strings.HasPrefix(got, "ok") {
 		d.t.Errorf("a job with too many attempts yields %q", got)
+	}
+}
+
+// checkUncertainJobs requires that jobs are reported as refused only if no attempt can have added them.
+func checkUncertainJobs(d driver) {
+	cases := []struct {
+		statuses []int // of the attempts
+		want     string
+	}{{[]int{403}, "refused"}, {[]int{507}, "refused"}, {[]int{503, 403}, "uncertain"}, {[]int{500}, "uncertain"}}
+	statuses := make(chan int, 2)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		select {
+		case status := <-statuses:
+			w.WriteHeader(status)
+		default:
+			d.t.Error("a rejected request was repeated")
+		}
+	}))
+	defer server.Close()
+	other := d.another(server.URL)
+	for _, c := range cases {
+		for _, status := range c.statuses {
+			statuses <- status
+		}
+		if got := other.send("many", d.id, "3", "1")(); !strings.Contains(got, "the first that is "+c.want) {
+			d.t.Errorf("the statuses %v yield %q, want %s", c.statuses, got, c.want)
+		}
 	}
 }
 

@@ -3,7 +3,7 @@
 /** @import { Data, Enqueued, Job } from '../index.js' */
 /** @import { Transport } from './transport.js' */
 const { crypto } = require('./builtins.js');
-const { EnqueueError, KvorumError, RejectedError, UnavailableError } = require('./errors.js');
+const { EnqueueError, KvorumError, RejectedError, isUncertain } = require('./errors.js');
 const { RETRY } = require('./timing.js');
 const { checkData, pathOf } = require('./transport.js');
 
@@ -42,7 +42,7 @@ async function enqueueAll(transport, queue, given) {
         continue;
       }
       cause = error;
-      /** @type {Enqueued} */ const result = { status: error instanceof UnavailableError ? 'uncertain' : 'refused', error: error.message };
+      /** @type {Enqueued} */ const result = { status: isUncertain(error) ? 'uncertain' : 'refused', error: error.message };
       results.push(...next.map(() => result));
     }
   }

@@ -56,6 +56,17 @@ class ClosedError extends Error {
   }
 }
 
+/** The errors of requests that had an earlier attempt, whose outcome is unknown. */
+const afterAttempt = new WeakSet();
+
+/**
+ * Returns whether a write may have been applied despite an error.
+ * @param {KvorumError} error
+ */
+function isUncertain(error) {
+  return error instanceof UnavailableError || error.status === 500 || afterAttempt.has(error);
+}
+
 /** A callback returns work that the client cannot run. */
 class UnfinishedError extends TypeError {}
 
@@ -114,4 +125,4 @@ async function failureOf(action) {
   }
 }
 
-module.exports = { BusyError, ClosedError, ConflictError, EnqueueError, Failure, KvorumError, LostError, RejectedError, UnavailableError, UnfinishedError, Unhealthy, describe, failureOf };
+module.exports = { BusyError, ClosedError, ConflictError, EnqueueError, Failure, KvorumError, LostError, RejectedError, UnavailableError, UnfinishedError, Unhealthy, afterAttempt, describe, failureOf, isUncertain };

@@ -4,7 +4,7 @@
 /** @import { Attempt, Credentials } from './connections.js' */
 const { crypto, util } = require('./builtins.js');
 const { Connections } = require('./connections.js');
-const { RejectedError, UnavailableError, describe } = require('./errors.js');
+const { RejectedError, UnavailableError, afterAttempt, describe } = require('./errors.js');
 const { FINAL_RETRY, RETRY, TIMEOUT, now, pause } = require('./timing.js');
 
 const TRANSIENT = [502, 503, 504];
@@ -65,12 +65,13 @@ class Transport {
     const headers = { ...this.#login, ...options.headers, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
     const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, ref };
     const deadline = now() + retryFor;
-    for (let delay = 0.05; ; delay = Math.min(2 * delay, 0.5)) {
+    for (let delay = 0.05, isRepeated = false; ; delay = Math.min(2 * delay, 0.5), isRepeated = true) {
       signal?.throwIfAborted();
       try {
         return await this.#attempt(url, attempt);
       } catch (error) {
         signal?.throwIfAborted();
+        if (isRepeated && error instanceof RejectedError) afterAttempt.add(error);
         if (!(error instanceof UnavailableError) || now() >= deadline || (this.#closing.aborted && !final)) throw error;
       }
       await pause((delay * (1 + Math.random())) / 2, { signal, ref });

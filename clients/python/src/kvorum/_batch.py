@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator
 from typing import Any, Literal, NamedTuple
 
-from ._errors import Error, RejectedError, UnavailableError
+from ._errors import Error, RejectedError, is_uncertain
 from ._timing import RETRY
 from ._transport import Transport, bytes_of, path_of
 
@@ -85,8 +85,8 @@ class _Sender:
                 if self._batches and isinstance(error, RejectedError) and error.status in (404, 405):
                     self._batches = False
                     continue
-                self.status, is_uncertain = error.status, isinstance(error, UnavailableError)
-                self.results += [Enqueued("uncertain" if is_uncertain else "refused", None, str(error))] * len(indexes)
+                self.status = error.status
+                self.results += [Enqueued("uncertain" if is_uncertain(error) else "refused", None, str(error))] * len(indexes)
                 break
         not_sent = Enqueued("refused", None, "it was not sent, because an earlier request has failed")
         self.results += [not_sent] * (len(self._jobs) - len(self.results))

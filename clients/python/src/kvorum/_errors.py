@@ -13,6 +13,7 @@ class Error(Exception):
         super().__init__(message)
         self.status = status
         self.details = details or {}
+        self._follows_attempt = False  # an earlier attempt of the request has an unknown outcome
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.status, str(self), self.details)
@@ -43,6 +44,11 @@ class ClosedError(RuntimeError):
 
     def __init__(self, message: str = "the client is closed") -> None:
         super().__init__(message)
+
+
+def is_uncertain(error: Error) -> bool:
+    """Return whether a write may have been applied despite an error."""
+    return isinstance(error, UnavailableError) or error.status == 500 or error._follows_attempt
 
 
 def describe(error: BaseException) -> str:

@@ -65,14 +65,17 @@ class Transport:
         headers = {**self._login, **(headers or {}), "Idempotency-Key": key or str(uuid.uuid4())}
         timeout += _seconds(query.get("wait", 0))
         cancel = threading.Event() if final else self._tasks.closing
-        deadline, pause = time.monotonic() + retry_for, 0.05
+        deadline, pause, is_repeated = time.monotonic() + retry_for, 0.05, False
         while True:
             try:
                 return self._attempt(method, target, content, headers, timeout, abortable)
+            except RejectedError as error:
+                error._follows_attempt = is_repeated
+                raise
             except UnavailableError:
                 if time.monotonic() >= deadline or cancel.wait(random.uniform(pause / 2, pause)):
                     raise
-            pause = min(2 * pause, 0.5)
+            pause, is_repeated = min(2 * pause, 0.5), True
 
     def send_final(
         self,

@@ -42,7 +42,7 @@ final class Batch {
                     continue;
                 }
                 cause = e;
-                fail(count, e instanceof UnavailableException ? Status.UNCERTAIN : Status.REFUSED, e.getMessage());
+                fail(count, isRefusal(e) ? Status.REFUSED : Status.UNCERTAIN, e.getMessage());
             }
         }
         fail(jobs.size() - results.size(), Status.REFUSED, "it was not sent, because an earlier request has failed");
@@ -54,6 +54,11 @@ final class Batch {
             }
         }
         return List.copyOf(results);
+    }
+
+    /** Returns whether a failure shows that no attempt of a request has added its jobs. */
+    private static boolean isRefusal(Kvorum.Failure failure) {
+        return failure instanceof RejectedException e && e.status != 500 && !e.followsAttempt;
     }
 
     /** Returns how many jobs fit into the next request. */

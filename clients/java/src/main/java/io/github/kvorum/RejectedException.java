@@ -9,6 +9,9 @@ public sealed class RejectedException extends Kvorum.Failure permits BusyExcepti
     /** The fields of the server's error. It is empty if another program has responded. */
     final transient Map<String, Object> details;
 
+    /** Whether an earlier attempt of the request has an unknown outcome. */
+    transient boolean followsAttempt;
+
     RejectedException(int status, String message, Map<String, Object> details) {
         super(status, message, null);
         this.details = details;

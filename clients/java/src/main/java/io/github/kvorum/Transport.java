@@ -57,10 +57,15 @@ final class Transport {
     private <T> HttpResponse<T> send(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
         var cancel = request.isFinal ? new Event() : closing;
         long began = System.nanoTime();
+        boolean isRepeated = false;
         for (long pauseMillis = 50; ; pauseMillis = Math.min(2 * pauseMillis, 500)) {
             try {
                 return attempt(request, handler);
+            } catch (RejectedException e) {
+                e.followsAttempt = isRepeated;
+                throw e;
             } catch (UnavailableException e) {
+                isRepeated = true;
                 var pause = Duration.ofMillis(ThreadLocalRandom.current().nextLong(pauseMillis / 2, pauseMillis));
                 if (Timing.since(began).compareTo(request.retryFor) >= 0 || cancel.await(pause)) throw e;
             }
