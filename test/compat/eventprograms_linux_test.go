@@ -70,7 +70,7 @@ func (p foreignProgram) require(t *testing.T) {
 	t.Helper()
 	for _, argv := range p.needs {
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
-			testenv.Missing(t, "%s is not installed; see docs/reference/tested-programs.md: %q: %v %s", p.name, argv, err, out)
+			testenv.Missing(t, "%s is not installed; see test/compat/README.md: %q: %v %s", p.name, argv, err, out)
 		}
 	}
 }
