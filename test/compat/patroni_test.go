@@ -79,7 +79,7 @@ func unprivileged(t *testing.T) *syscall.Credential {
 	}
 	u, err := user.Lookup("postgres")
 	if err != nil {
-		t.Skip("there is no user postgres, and root must not run it")
+		testenv.Missing(t, "there is no user postgres, and root must not run it")
 	}
 	uid, err := strconv.Atoi(u.Uid)
 	want(t, err)
@@ -105,7 +105,7 @@ func newDatabases(t *testing.T, store string) *databases {
 	patroni := program(t, "patroni")
 	found, err := filepath.Glob(initdbPattern)
 	if err != nil || len(found) == 0 {
-		t.Skip("PostgreSQL is not installed: apt-get install postgresql")
+		testenv.Missing(t, "PostgreSQL is not installed: apt-get install postgresql")
 	}
 	return &databases{
 		t: t, patroni: patroni, programs: filepath.Dir(found[0]), owner: unprivileged(t), store: store,
