@@ -2,7 +2,9 @@
 serve m1
 await 'kvorum quota set /unused/ --keys 1'
 kvorum apply - /c/ --format yaml --message first <<<'pool: 1'
-for machine in web1 web2; do launch $machine kvorum sync /c/ "$PRIVATE/$machine" --report --machine $machine; done
+for machine in web1 web2; do # they write their state at any moment, so it must not be observed
+	launch $machine env XDG_STATE_HOME="$PRIVATE/state" kvorum sync /c/ "$PRIVATE/$machine" --report --machine $machine
+done
 await 'kvorum machines | grep -c " current " | grep -x 2'
 
 echo 'pool: 2' >second.yaml
