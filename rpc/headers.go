@@ -142,6 +142,7 @@ type head struct {
 	malformed bool // the fields violate HTTP/2
 	http      bool // the request is not gRPC
 	urgent    bool // the request has the Urgent header
+	anyOrder  bool // it also holds for another order of its regular fields
 	refused   *refusal
 }
 
@@ -155,9 +156,30 @@ func refuse(httpStatus int, code codes.Code, format string, args ...any) *refusa
 	return &refusal{httpStatus, status.Newf(code, format, args...)}
 }
 
-// equals reports whether h is the interpretation of fields.
+// equals reports whether h is the interpretation of fields. grpc-go sends metadata in the random order of a map, so the order of
+// regular fields is ignored where it has no meaning.
 func (h *head) equals(fields []hpack.HeaderField) bool {
-	return h != nil && slices.Equal(h.fields, fields)
+	if h == nil || len(h.fields) != len(fields) {
+		return false
+	}
+	for i, f := range h.fields {
+		if f != fields[i] && (!h.anyOrder || f.IsPseudo() || !slices.Contains(fields, f)) {
+			return false
+		}
+	}
+	return true
+}
+
+// anyOrderMax is the number of fields up to which equals searches for each.
+const anyOrderMax = 32
+
+func hasDistinctNames(fields []hpack.HeaderField) bool {
+	for i, f := range fields {
+		if slices.ContainsFunc(fields[:i], func(earlier hpack.HeaderField) bool { return earlier.Name == f.Name }) {
+			return false
+		}
+	}
+	return true
 }
 
 // heads caches the headers of the first request of recent connections, since many clients send the same ones.
@@ -273,6 +295,7 @@ func readHead(fields []hpack.HeaderField) *head {
 	}
 	delete(h.md, "host")
 	h.urgent = len(h.md[Urgent]) > 0
+	h.anyOrder = !h.malformed && h.refused == nil && len(fields) <= anyOrderMax && hasDistinctNames(fields)
 
 	if h.encoding != "" && h.encoding != encoding.Identity {
 		h.compressor = encoding.GetCompressor(h.encoding)
