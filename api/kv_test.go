@@ -151,7 +151,7 @@ func responseOf(path string) proto.Message {
 func TestKV_RefusesWhatIsNoMessage(t *testing.T) {
 	methods := direct{}
 	New(Options{}, newSequencer(t)).Register(methods)
-	if len(methods) != 5 {
+	if len(methods) != 6 { // those of KV, and LeaseRevoke
 		t.Errorf("%d methods", len(methods))
 	}
 	for path := range methods {

@@ -131,7 +131,11 @@ func (b *budget) read(q *pb.RangeRequest, v mvcc.View) bool {
 	if q.Revision > 0 && len(q.RangeEnd) > 0 && !b.spend(oldRangeKeys, 0) {
 		return false
 	}
-	return b.spend(v.Keys(q), 0) && b.spend(0, v.Bytes(q))
+	keys := v.Keys(q)
+	if keys == 0 && len(q.RangeEnd) > 0 {
+		return true // it has no bytes either
+	}
+	return b.spend(keys, 0) && b.spend(0, v.Bytes(q))
 }
 
 // VisitsMore reports whether a range visits more than n keys, without visiting them.

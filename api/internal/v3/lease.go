@@ -36,8 +36,19 @@ func (s lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.Lea
 	return proposeOnce[*pb.LeaseGrantResponse](ctx, s.server, state.LeaseGrant, grant, r)
 }
 
-func (s lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return proposeOnce[*pb.LeaseRevokeResponse](ctx, s.server, state.LeaseRevoke, r, r)
+// fewLeaseKeys is the number of keys up to which the reader of a connection checks the permissions for a revocation.
+const fewLeaseKeys = 128
+
+// handleLeaseRevoke serves revocations like puts, without a goroutine for each, since one ends every lock.
+func (s *server) handleLeaseRevoke(r Registrar, calls *gate.Calls) {
+	handle(s, r, calls, method[*pb.LeaseRevokeRequest]{
+		service: pb.Lease_ServiceDesc.ServiceName, name: "LeaseRevoke", kind: state.LeaseRevoke,
+		decode: func(in []byte, r *pb.LeaseRevokeRequest) bool { return wire.Decode(in, r) },
+		check:  func(*pb.LeaseRevokeRequest) error { return nil },
+		needs: func(r *pb.LeaseRevokeRequest) (needs, bool) {
+			return commit, s.backend.View().LeaseKeyCount(state.LeaseID(r.ID)) > fewLeaseKeys
+		},
+	})
 }
 
 // keepAlivesMax is how many leases of one stream are renewed together.

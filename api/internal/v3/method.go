@@ -1,6 +1,7 @@
 package v3
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -25,13 +26,14 @@ import (
 // goroutine of its own.
 type method[M message] struct {
 	// The description.
-	name   string
-	kind   state.Kind // kind of the commands that it proposes; 0 if it only reads
-	decode func(in []byte, r M) (ok bool)
-	check  func(r M) error
-	needs  func(r M) (n needs, blocks bool)                                             // nil: a commit
-	read   func(ctx context.Context, view *state.View, r M, out []byte) ([]byte, error) // answers requests that need no commit
-	after  func(ctx context.Context, r M) error                                         // waits for more after the commit; nil: nothing
+	service string // default KV
+	name    string
+	kind    state.Kind // kind of the commands that it proposes; 0 if it only reads
+	decode  func(in []byte, r M) (ok bool)
+	check   func(r M) error
+	needs   func(r M) (n needs, blocks bool)                                             // nil: a commit
+	read    func(ctx context.Context, view *state.View, r M, out []byte) ([]byte, error) // answers requests that need no commit
+	after   func(ctx context.Context, r M) error                                         // waits for more after the commit; nil: nothing
 
 	// Set by handle.
 	*server
@@ -53,9 +55,9 @@ const (
 	nothing
 )
 
-// handle registers a method of KV.
+// handle registers a method.
 func handle[M message](s *server, r Registrar, calls *gate.Calls, m method[M]) {
-	service := pb.KV_ServiceDesc.ServiceName
+	service := cmp.Or(m.service, pb.KV_ServiceDesc.ServiceName)
 	m.server, m.calls = s, calls.Method(service, m.name)
 	m.requests = &sync.Pool{New: func() any {
 		var none M
@@ -194,7 +196,7 @@ func (m *method[M]) end(c *gate.Call, err error, in []byte, call gate.Messages) 
 	var r M
 	logged := false
 	cost := usage.Call{
-		Meter: c.Meter.(*usage.Meter), Received: len(in), Sent: call.ResponseBytes, Writes: call.Response != nil,
+		Meter: c.Meter.(*usage.Meter), Received: len(in), Sent: call.ResponseBytes, Writes: call.Response != nil && m.kind != state.LeaseRevoke,
 	}
 	err = m.calls.End(c.Context, c.Began, err, cost, func() gate.Messages {
 		if !logged {

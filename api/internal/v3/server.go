@@ -2,7 +2,7 @@
 // request, passes it to the gate, and encodes the response; all that depends on stored
 // data is decided by package state.
 //
-// kv.go describes the unary methods of KV, and method.go serves them.
+// kv.go describes the unary methods of KV, and method.go serves them and LeaseRevoke.
 package v3
 
 import (
@@ -131,6 +131,7 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 		followpb.RegisterFollowServer(w, follow{follower: o.Follower})
 	}
 	s.handleKV(r, calls)
+	s.handleLeaseRevoke(r, calls)
 }
 
 // wrapped registers services whose calls are admitted and counted.
