@@ -55,6 +55,9 @@ func HTTPStatus(err error, usual int) int {
 // Transient reports whether a gRPC call or an HTTP request may succeed when it is repeated. It may have been executed. No such
 // error ends a worker, a waiting lock or an agent.
 func Transient(err error) bool {
+	if err == nil {
+		return false
+	}
 	if Misdirected(err) {
 		return true
 	}

@@ -38,18 +38,23 @@ const (
 
 // begin obtains the lease, and if possible the entry too.
 func (c *contender) begin(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	g := &c.grant
+	g, deadline := &c.grant, time.Now().Add(c.Timeout)
 	g.Lease = c.leaseID()
 	g.Key = keyOf(c.Name, g.Lease)
-	if c.TTL > combinedTTLMax || !c.store.TxnLeases.Likely() || ctx.Err() != nil {
-		return c.grantLease(limited)
+	var err error
+	isCombined := c.TTL <= combinedTTLMax && c.store.TxnLeases.Likely() && ctx.Err() == nil
+	if isCombined {
+		if err = c.enterWithLease(ctx); err == nil && g.TTL > 0 {
+			return nil
+		}
 	}
 
-	err := c.enterWithLease(ctx)
+	limited, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 	switch {
-	case err == nil && g.TTL == 0: // the lease existed
+	case !isCombined:
+		return c.grantLease(limited)
+	case err == nil: // the lease existed
 		err = c.renew(limited)
 	case errors.Is(err, ErrLost): // the store has omitted the grant
 		if err = c.grantLease(limited); err == nil {
