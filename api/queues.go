@@ -37,7 +37,8 @@ func (m queueMember) Enqueue(ctx context.Context, all []*queue.Submission, isBat
 		Kind: queueplan.EnqueueKind, Command: s.Command, Outline: queueplan.EnqueueOutline(s.Command), Request: s.Request,
 	})
 	s.Added, _ = r.(*queuepb.PutResponse)
-	if s.Err = err; gate.IsQueueRefusal(err) {
+	s.Err = err
+	if gate.IsQueueRefusal(err) {
 		return nil
 	}
 	return err

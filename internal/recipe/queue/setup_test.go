@@ -78,7 +78,8 @@ func (m storeMember) Enqueue(ctx context.Context, all []*Submission, _ bool) err
 	p := all[0] // test/queues covers batches
 	r, err := m.store.Propose(commandOf(ctx, queueplan.EnqueueKind, p.Command, p.Request))
 	p.Added, _ = r.(*queuepb.PutResponse)
-	if p.Err = err; err == queueplan.ErrFull || err == queueplan.ErrUnknown || err == queueplan.ErrLeaseGone {
+	p.Err = err
+	if err == queueplan.ErrFull || err == queueplan.ErrUnknown || err == queueplan.ErrLeaseGone {
 		return nil
 	}
 	return err

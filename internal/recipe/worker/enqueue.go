@@ -83,7 +83,8 @@ func repeat(ctx context.Context, attempt func() error) (mayBeAdded bool, _ error
 		if !failover.Transient(err) {
 			return mayBeAdded || !isRefusal(err), err
 		}
-		if mayBeAdded = true; ctx.Err() != nil {
+		mayBeAdded = true
+		if ctx.Err() != nil {
 			return true, err
 		}
 		retry.Wait(ctx)
