@@ -1,11 +1,14 @@
 package world
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 )
 
@@ -122,10 +125,23 @@ func (m *machine) metrics(timeout time.Duration) (map[string]int, error) {
 
 // watchersOf has the functions that wait for events while the load is stopped, and the number of watchers that each call holds.
 var watchersOf = map[string]int{
-	"internal/connect/view.(*follower).run":    1,
-	"internal/connect/view.firstEvent":         1,
-	"internal/recipe/queue.(*queue).turnRound": 3,
-	"test/world.grpcProtocol.watch":            1,
+	"internal/connect/view.(*watcher).run":        1,
+	"internal/recipe/longpoll.firstEvent":         1,
+	"internal/recipe/queue.(*queue).reserveRound": 3,
+	"test/world.grpcProtocol.watch":               1,
+}
+
+// After a renaming, each run would otherwise report leaked watchers. A program contains the names of its functions for stack traces.
+func TestWatchersOf_NamesFunctionsThatExist(t *testing.T) {
+	self, err := os.Executable()
+	must(err)
+	program, err := os.ReadFile(self)
+	must(err)
+	for function := range watchersOf {
+		if !bytes.Contains(program, []byte("github.com/kvorum/kvorum/"+function+"\x00")) {
+			t.Errorf("there is no function %s", function)
+		}
+	}
 }
 
 // checkOrphans waits until no server has a watcher for which no goroutine waits. A goroutine that is just renewing its
