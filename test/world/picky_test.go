@@ -29,6 +29,7 @@ func releasePicky(w *world, _ string, _ time.Duration) {
 	w.rollOut(p, 0, isAlone)
 	if isAlone && p.picky.failure() == sickRelease {
 		w.broken(containedReleases, p.picky.checkReach(p.later[0], len(w.services())))
+		w.tally.add(checked+"releases that fail in their second stage", 1)
 	}
 	if p.picky.failure() != "" {
 		w.tally.add(succeeded+"picky-release", 1)
