@@ -155,6 +155,13 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 	if r.Probe {
 		return &queuepb.ClaimResponse{Repeated: member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)})}, nil
 	}
+	if headerOf(ctx, tentativeHeader) != "" {
+		isAdmitted, end := q.admitTentative(ctx, c)
+		defer end()
+		if !isAdmitted {
+			return nil, errNoFreeJob
+		}
+	}
 	propose := func(ctx context.Context, _ Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
 		return member.Claim(ctx, command)
 	}

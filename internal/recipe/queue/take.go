@@ -63,7 +63,7 @@ func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Clai
 	for waits := true; ctx.Err() == nil; {
 		reservation, endReservation := context.WithCancel(ctx)
 		if waits {
-			if isReserved, err := q.awaitReservation(reservation, c, arrived, t.Wait); !isReserved {
+			if isReserved, err := q.awaitReservation(reservation, c, waiter{arrived: arrived, deadline: arrived.Add(t.Wait)}); !isReserved {
 				endReservation()
 				return nil, err
 			}
@@ -134,7 +134,7 @@ func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ..
 	ctx, cancel := q.module.writeContext()
 	defer cancel()
 	began := time.Now()
-	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(id.attach(ctx), &queuepb.ClaimRequest{Queue: q.name, Workers: workers})
+	r, err := q.sendClaim(ctx, c, id, workers)
 	if LacksService(err) && len(workers) > 0 {
 		r, err = q.assign(ctx, c, workers, q.race.claims.do)
 	}

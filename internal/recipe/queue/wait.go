@@ -29,13 +29,16 @@ type waitingRoom struct {
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
 
-type waiter struct{ arrived, deadline time.Time }
+type waiter struct {
+	arrived, deadline time.Time
+	isTentative       bool // it is a proxy's claim, which waits only while other workers have reserved the free jobs
+}
 
 // The result of a waitCall is whether the worker has a reservation.
 type waitCall = call[waiter, bool]
 
-// awaitReservation waits until a job is probably free for a worker, for up to wait since its arrival. The reservation ends with ctx.
-func (q *queue) awaitReservation(ctx context.Context, c Caller, arrived time.Time, wait time.Duration) (isReserved bool, _ error) {
+// awaitReservation waits until a job is probably free for a worker, at most until its deadline. The reservation ends with ctx.
+func (q *queue) awaitReservation(ctx context.Context, c Caller, w waiter) (isReserved bool, _ error) {
 	// A round reads the queue with the credentials of its first worker, so the others could otherwise learn that it is empty.
 	if checked := q.waiting.reader.Load(); checked == nil || *checked != c.Key {
 		if err := q.checkReader(ctx, c.Store); err != nil {
@@ -43,7 +46,7 @@ func (q *queue) awaitReservation(ctx context.Context, c Caller, arrived time.Tim
 		}
 		q.waiting.reader.Store(&c.Key)
 	}
-	return q.waiting.line.do(ctx, c, waiter{arrived: arrived, deadline: arrived.Add(wait)})
+	return q.waiting.line.do(ctx, c, w)
 }
 
 // checkReader returns an error unless a caller may read the queue.
@@ -76,7 +79,7 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 			room.reserved.Add(1)
 			context.AfterFunc(r.ctx, room.endReservation)
 			r.finish(true)
-		case isLate:
+		case isLate, r.request.isTentative && free == 0:
 			r.finish(false)
 		default:
 			rest = append(rest, r)
