@@ -60,7 +60,7 @@ func (c *Client) EnqueueAll(ctx context.Context, queue string, jobs []NewJob) ([
 	defer end()
 
 	results := make([]Enqueued, len(jobs))
-	for i, o := range worker.EnqueueAll(ctx, c.conn, queue, requests, time.Minute) {
+	for i, o := range worker.EnqueueAll(ctx, c.conn, queue, requests, worker.BatchOptions{Limit: time.Minute}) {
 		results[i] = Enqueued{statusOf(o), o.ID, rpctypes.Error(o.Err)}
 		if o.Err != nil && err == nil {
 			err = fmt.Errorf("jobs[%d] is the first that is %s: %w", i, results[i].Status, results[i].Err)

@@ -2169,9 +2169,9 @@ components:
         attempts: {type: integer, format: int64, description: Attempts after which the job is dead; default 5.}
         body: {type: string, description: 'The job, if it is text.'}
         body_base64: {type: string, format: byte, description: 'The job, if it is not.'}
-        delay_seconds: {type: integer, format: int64, description: Time before the job can be taken.}
+        delay_seconds: {type: number, description: Time before the job can be taken.}
         id: {type: string, description: Deduplication ID.}
-        id_ttl_seconds: {type: integer, format: int64, description: How long that ID is remembered; default 600.}
+        id_ttl_seconds: {type: number, description: How long that ID is remembered; default 600.}
         max_length: {type: integer, format: int64, description: Refuse it if the queue has this many jobs.}
     QueueBatchRequest:
       type: object

@@ -60,10 +60,17 @@ func testRules(t *testing.T, languages []language) {
 func testRulesAtLastRelease(t *testing.T, languages []language) {
 	last := program.Build(t, program.Last().Commit)
 	c := cluster.Start(t, cluster.Options{LastRelease: 1})
-	proxy := cluster.At(t, port.Free(t))
-	cluster.Launch(t, exec.Command(last, "proxy", "--endpoints="+c.Members[0].URL, "--listen-addr="+proxy.Addr()))
-	wait.For(t, "the proxy", func() bool { return proxy.Send("GET queues", "").Status == 200 })
-	checkRules(t, languages, slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return !r.lastRelease }), c.Admin(), proxy.Endpoints[0])
+	startProxy := func(flags ...string) cluster.User {
+		proxy := cluster.At(t, port.Free(t))
+		cluster.Launch(t, exec.Command(last, append([]string{"proxy", "--endpoints=" + c.Members[0].URL, "--listen-addr=" + proxy.Addr()}, flags...)...))
+		wait.For(t, "the proxy", func() bool { return proxy.Send("GET queues", "").Status == 200 })
+		return proxy
+	}
+	checkRules(t, languages, slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return !r.lastRelease }), c.Admin(), startProxy().Endpoints[0])
+	t.Run("in a namespace", func(t *testing.T) {
+		proxy := startProxy("--namespace=team/")
+		checkRules(t, languages, []rule{{name: "many jobs", check: checkManyJobs}}, proxy, proxy.Endpoints[0])
+	})
 }
 
 func checkRules(t *testing.T, languages []language, rules []rule, admin cluster.User, url string) {

@@ -3,6 +3,7 @@ package queues
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -79,7 +80,10 @@ func TestBatch_IsOneEntryAndCanBeRepeated(t *testing.T) {
 		u.Want(request, `{"jobs":[{},{"attempts":-1}]}`, 400, "element 2")
 		u.Want(request, `{"jobs":[{"delay_seconds":9223372036854775807}]}`, 400, "delay")
 		u.Want(request, `{"jobs":[]}`, 400, "empty")
-		u.Want("GET queues/q", "", 200, `"total":502,`)
+		u.Want(request, `{"jobs":[{"id":""}]}`, 400, "id must not be empty")
+		u.Want(request, `{"jobs":[{}]}`+"\n"+`{"jobs":[{}]}`, 400, "more than one value")
+		u.Want(request, `{"jobs":[{"delay_seconds":60.5,"id":null}]}`+"\n", 200, `"id":503`)
+		u.Match("GET queues/q", "", 200, `"delayed":1,.*"total":503,`)
 	})
 }
 
@@ -135,5 +139,26 @@ func TestEnqueueLines_AddsEachLineAndSaysWhereItStopped(t *testing.T) {
 		u.WithInput("a\n"+strings.Repeat("x", 1<<20)).Start("enqueue long --lines").Ends(128, "(?s)line 2 is longer.*1 job is enqueued")
 		u.WithInput("\n").Start("enqueue none --lines").Ends(128, "no job")
 		u.WithInput("\xff\xfea\x00").Start("enqueue none --lines").Ends(128, "UTF-16")
+	})
+}
+
+// The lines are too large for one request, so each is sent alone, as at etcd.
+func TestEnqueueLines_AddsNothingAfterARefusedLine(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{Flags: []string{"--max-request-bytes=50000"}}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User()
+		u.WithInput(strings.Repeat("small\n"+strings.Repeat("x", 100_000)+"\n", 2)).Start("enqueue q --lines").Ends(1, "(?s)line 2: .*1 job is enqueued")
+		u.Want("GET queues/q", "", 200, `"total":1,`)
+	})
+}
+
+func TestEnqueueLines_OmitsALineThatAnInterruptHasCutShort(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User()
+		command := u.WithInput("delete /data/tmp\ndelete /data/").Start("enqueue q --lines")
+		command.Prints("1\n")
+		time.Sleep(50 * time.Millisecond)
+		command.Signal(os.Interrupt)
+		command.Ends(1, "1 job is enqueued")
+		u.Want("GET queues/q", "", 200, `"total":1,`)
 	})
 }

@@ -3,7 +3,7 @@
 /** @import { Data, Enqueued, Job } from '../index.js' */
 /** @import { Transport } from './transport.js' */
 const { crypto } = require('./builtins.js');
-const { EnqueueError, KvorumError, RejectedError, isUncertain } = require('./errors.js');
+const { EnqueueError, KvorumError, isUncertain } = require('./errors.js');
 const { RETRY } = require('./timing.js');
 const { checkData, pathOf } = require('./transport.js');
 
@@ -37,7 +37,7 @@ async function enqueueAll(transport, queue, given) {
       results.push(...received.map((result, i) => (result.status === 'duplicate' && next[i].idTTL ? { ...result, status: 'added' } : result)));
     } catch (error) {
       if (!(error instanceof KvorumError)) throw error;
-      if (batches && error instanceof RejectedError && (error.status === 404 || error.status === 405)) {
+      if (batches && lacksRoute(error)) {
         batches = false;
         continue;
       }
@@ -53,6 +53,14 @@ async function enqueueAll(transport, queue, given) {
 }
 
 /**
+ * A proxy with a namespace responds to an unknown path with status 403.
+ * @param {KvorumError} error
+ */
+function lacksRoute({ status, message }) {
+  return status === 404 || status === 405 || (status === 403 && message.includes('does not serve this path'));
+}
+
+/**
  * @param {Iterable<Data | Job>} given
  * @returns {Pending[]}
  */
@@ -63,9 +71,10 @@ function prepare(given) {
   return [...given].map((one, index) => {
     const { body, delay, attempts, id } = /** @type {Job} */ (isData(one) ? { body: one } : Object(one));
     checkData(body);
+    if (Number.isNaN(delay) || Number.isNaN(attempts)) throw new RangeError(`jobs[${index}] has an option that is NaN`); // JSON would omit it
     const bytes = Buffer.from(body);
     if (bytes.length > JOB_BYTES_MAX) throw new RangeError(`jobs[${index}] is larger than 256 KiB`);
-    return { body: bytes, delay, attempts, ...(id === undefined ? { id: prefix + index, idTTL: RETRY + 60 } : { id: String(id) }) };
+    return { body: bytes, delay, attempts, ...(id === undefined || id === null ? { id: prefix + index, idTTL: RETRY + 60 } : { id: String(id) }) };
   });
 }
 

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -68,6 +70,10 @@ func (r *lineReader) next() (lines []line, _ error) {
 	return lines, nil
 }
 
+// interruptDelay is how long a last line without a line ending waits for a signal. Ctrl-C also ends the program that writes the input,
+// perhaps in the middle of a line, and the end of the input may arrive before the signal.
+const interruptDelay = 250 * time.Millisecond
+
 // A lineProducer adds each line of standard input as a job.
 type lineProducer struct {
 	app      *cli.App
@@ -106,6 +112,10 @@ func (p *lineProducer) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return p.explain(ctx.Err(), "")
 		}
+		isUnterminated := g.err == io.EOF && len(g.lines) > 0
+		if isUnterminated && !pause.For(ctx, interruptDelay) {
+			return p.explain(ctx.Err(), "")
+		}
 		if err := p.send(ctx, g.lines); err != nil {
 			return err
 		}
@@ -136,7 +146,8 @@ func (p *lineProducer) send(ctx context.Context, lines []line) error {
 	}
 	var failure error
 	var consequence string
-	for i, o := range worker.EnqueueAll(ctx, p.session.Conn, p.queue, jobs, p.session.Timeout) {
+	options := worker.BatchOptions{Limit: p.session.Timeout, StopAtRefusal: true}
+	for i, o := range worker.EnqueueAll(ctx, p.session.Conn, p.queue, jobs, options) {
 		if o.Uncertain {
 			consequence = fmt.Sprintf(" The lines after those, up to line %d, may have been added too.", lines[i].number)
 		}

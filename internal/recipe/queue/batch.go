@@ -107,13 +107,13 @@ type batchRequest struct {
 }
 
 type batchJob struct {
-	Body      string `json:"body,omitempty" doc:"The job, if it is text."`
-	Binary    []byte `json:"body_base64,omitempty" doc:"The job, if it is not."`
-	Delay     int64  `json:"delay_seconds,omitempty" doc:"Time before the job can be taken."`
-	Attempts  int64  `json:"attempts,omitempty" doc:"Attempts after which the job is dead; default 5."`
-	MaxLength int64  `json:"max_length,omitempty" doc:"Refuse it if the queue has this many jobs."`
-	ID        string `json:"id,omitempty" doc:"Deduplication ID."`
-	IDTTL     int64  `json:"id_ttl_seconds,omitempty" doc:"How long that ID is remembered; default 600."`
+	Body      string  `json:"body,omitempty" doc:"The job, if it is text."`
+	Binary    []byte  `json:"body_base64,omitempty" doc:"The job, if it is not."`
+	Delay     float64 `json:"delay_seconds,omitempty" doc:"Time before the job can be taken."`
+	Attempts  int64   `json:"attempts,omitempty" doc:"Attempts after which the job is dead; default 5."`
+	MaxLength int64   `json:"max_length,omitempty" doc:"Refuse it if the queue has this many jobs."`
+	ID        *string `json:"id,omitempty" doc:"Deduplication ID."`
+	IDTTL     float64 `json:"id_ttl_seconds,omitempty" doc:"How long that ID is remembered; default 600."`
 }
 
 // batchResponse is the response of that route.
@@ -128,7 +128,9 @@ type batchResult struct {
 }
 
 // batchBody leaves room for the escapes of JSON.
-var batchBody = &route.Body{Type: batchRequest{}, BytesMax: 8 * BatchBytesMax, Example: `{"jobs":[{"body":"first"},{"body":"second"}]}`}
+var batchBody = &route.Body{
+	Type: batchRequest{}, BytesMax: 8 * BatchBytesMax, Single: true, Example: `{"jobs":[{"body":"first"},{"body":"second"}]}`,
+}
 
 func (m *Module) servePutBatch(r *route.Request, name string) (any, error) {
 	var request batchRequest
@@ -158,15 +160,20 @@ func (b batchRequest) jobs() (jobs []*queuepb.Job, _ error) {
 	if len(b.Jobs) == 0 {
 		return nil, coord.Invalid("jobs", "must not be empty")
 	}
-	seconds := func(n int64) int64 { return max(-1, min(n, int64(DelayMax/time.Second)+1)) * int64(time.Second) } // cannot overflow
+	seconds := func(n float64) int64 { return int64(max(-1, min(n, DelayMax.Seconds()+1)) * float64(time.Second)) } // cannot overflow
 	for i, j := range b.Jobs {
 		job := &queuepb.Job{
 			Body: append(j.Binary, j.Body...), Delay: seconds(j.Delay), Attempts: cmp.Or(j.Attempts, AttemptsDefault),
-			LengthMax: cmp.Or(j.MaxLength, LengthMax), Key: []byte(j.ID), KeyTtl: cmp.Or(seconds(j.IDTTL), int64(KeyTTLDefault)),
+			LengthMax: cmp.Or(j.MaxLength, LengthMax), KeyTtl: cmp.Or(seconds(j.IDTTL), int64(KeyTTLDefault)),
+		}
+		if j.ID != nil {
+			job.Key = []byte(*j.ID)
 		}
 		err := CheckJob(job)
 		if j.Body != "" && len(j.Binary) > 0 {
 			err = coord.Invalid("body", "excludes body_base64")
+		} else if j.ID != nil && *j.ID == "" {
+			err = coord.Invalid("id", "must not be empty")
 		}
 		if err != nil {
 			return nil, coord.Invalid("jobs", "has an invalid element %d: %v", i+1, err)

@@ -92,7 +92,11 @@ func (r *Request) Decode(into any) error {
 	if !b.Lenient {
 		d.DisallowUnknownFields()
 	}
-	switch err := d.Decode(into); {
+	err := d.Decode(into)
+	if err == nil && b.Single && d.More() {
+		err = errors.New("it has more than one value")
+	}
+	switch {
 	case err == nil:
 		return nil
 	case b.TooLarge != nil && errors.As(err, new(*http.MaxBytesError)):

@@ -129,6 +129,7 @@ type Body struct {
 
 	Example string // valid JSON to show in the error for a malformed body; may be empty
 	Lenient bool   // Decode ignores unknown fields
+	Single  bool   // Decode rejects data after the first value, instead of ignoring it
 }
 
 // RawBody returns the Body of a route that accepts any bytes up to a size.

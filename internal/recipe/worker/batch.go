@@ -23,19 +23,28 @@ type Outcome struct {
 	Uncertain bool // despite Err, the job may have been added
 }
 
-// EnqueueAll adds valid jobs in their order, and returns an outcome for each. It splits them into requests, and retries each for at
-// most the time limit, as Enqueue does. The next request follows once the outcome of the previous one is known. It may change the jobs.
-func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, limit time.Duration) []Outcome {
+// BatchOptions are the options of EnqueueAll.
+type BatchOptions struct {
+	Limit time.Duration // for the attempts of each request, as in Enqueue
+
+	// StopAtRefusal sends no further request once a job was refused. Otherwise later jobs may be added, for example because a worker
+	// has made room.
+	StopAtRefusal bool
+}
+
+// EnqueueAll adds valid jobs in their order, and returns an outcome for each. It splits them into requests. The next request follows once
+// the outcome of the previous one is known. It may change the jobs.
+func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, options BatchOptions) []Outcome {
 	outcomes, hasKey := make([]Outcome, 0, len(jobs)), make([]bool, len(jobs))
 	prefix := rand.Text()
 	for i, job := range jobs {
 		if hasKey[i] = len(job.Key) > 0; !hasKey[i] {
-			setKey(job, strconv.AppendInt([]byte(prefix), int64(i), 10), limit)
+			setKey(job, strconv.AppendInt([]byte(prefix), int64(i), 10), options.Limit)
 		}
 	}
 	for hasFailed := false; len(outcomes) < len(jobs) && !hasFailed; {
 		rest := jobs[len(outcomes):]
-		outcomes, hasFailed = enqueueBatch(ctx, conn, name, rest[:queue.FitBatch(rest)], limit, outcomes)
+		outcomes, hasFailed = enqueueBatch(ctx, conn, name, rest[:queue.FitBatch(rest)], options, outcomes)
 	}
 	for i := range outcomes {
 		outcomes[i].Duplicate = outcomes[i].Duplicate && hasKey[i] // otherwise an earlier attempt of this call has added it
@@ -48,10 +57,10 @@ func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*qu
 
 // enqueueBatch sends one request, and appends its outcomes. hasFailed says that no further job may be sent.
 func enqueueBatch(
-	ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, limit time.Duration, outcomes []Outcome,
+	ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, options BatchOptions, outcomes []Outcome,
 ) (_ []Outcome, hasFailed bool) {
 	tracked, wasRepeated := failover.TrackRepetitions(ctx)
-	limited, cancel := context.WithTimeout(failover.PreferLeader(tracked), limit)
+	limited, cancel := context.WithTimeout(failover.PreferLeader(tracked), options.Limit)
 	defer cancel()
 	var results []queue.Outcome // remains nil if the jobs must be sent one at a time
 	id := queue.RequestID{Text: requestid.New()}
@@ -75,7 +84,7 @@ func enqueueBatch(
 			o.Outcome = results[i]
 		case !hasFailed: // the key of the job keeps this from adding what an attempt above has added
 			single, wasRepeated := failover.TrackRepetitions(ctx)
-			o = enqueue(single, conn, name, job, limit)
+			o = enqueue(single, conn, name, job, options.Limit)
 			o.Uncertain, hasFailed = o.Uncertain || wasRepeated(), failover.Transient(o.Err)
 		case mayBeAdded:
 			o.Err = outcomes[len(outcomes)-1].Err
@@ -83,7 +92,7 @@ func enqueueBatch(
 			return outcomes, true
 		}
 		o.Uncertain = o.Err != nil && (o.Uncertain || mayBeAdded)
-		outcomes, hasFailed = append(outcomes, o), hasFailed || o.Uncertain
+		outcomes, hasFailed = append(outcomes, o), hasFailed || o.Uncertain || (o.Err != nil && options.StopAtRefusal)
 	}
 	return outcomes, hasFailed
 }

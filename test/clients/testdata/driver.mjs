@@ -91,7 +91,7 @@ const commands = {
   put: (key, value, revision, fence) => client.put(key, value, { ifRevision: revision ? Number(revision) : undefined, fence }),
   delete: (key, revision) => client.delete(key, { ifRevision: Number(revision) }),
   many: async (queue, count, attempts) => {
-    const jobs = Array.from({ length: Number(count) }, (_, i) => ({ body: String(i + 1), id: i < 2 ? 'a"b' : undefined }));
+    const jobs = Array.from({ length: Number(count) }, (_, i) => ({ body: String(i + 1), id: i < 2 ? 'a"b' : i < 4 ? null : undefined }));
     const results = await client.enqueueAll(queue, [...jobs.slice(0, -1), { body: count, attempts: Number(attempts) }]);
     return `${results[1].status} ${results[jobs.length - 1].status}`;
   },

@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator
 from typing import Any, Literal, NamedTuple
 
-from ._errors import Error, RejectedError, is_uncertain
+from ._errors import Error, is_uncertain
 from ._timing import RETRY
 from ._transport import Transport, bytes_of, path_of
 
@@ -64,6 +64,11 @@ def enqueue_all(transport: Transport, queue: str, given: Iterable[bytes | str | 
     return results
 
 
+def _lacks_route(error: Error) -> bool:
+    """A proxy with a namespace responds to an unknown path with status 403."""
+    return error.status in (404, 405) or (error.status == 403 and "does not serve this path" in str(error))
+
+
 class _Sender:
     """Sends each request once the outcome of the previous one is known, so that the jobs keep their order."""
 
@@ -82,7 +87,7 @@ class _Sender:
             try:
                 self._send(indexes)
             except Error as error:
-                if self._batches and isinstance(error, RejectedError) and error.status in (404, 405):
+                if self._batches and _lacks_route(error):
                     self._batches = False
                     continue
                 self.status = error.status

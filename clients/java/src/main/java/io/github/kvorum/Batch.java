@@ -37,7 +37,7 @@ final class Batch {
                 if (batches) sendBatch(count);
                 else sendSingle();
             } catch (Kvorum.Failure e) {
-                if (batches && (e.status == 404 || e.status == 405)) {
+                if (batches && lacksRoute(e)) {
                     batches = false;
                     continue;
                 }
@@ -54,6 +54,11 @@ final class Batch {
             }
         }
         return List.copyOf(results);
+    }
+
+    /** A proxy with a namespace responds to an unknown path with status 403. */
+    private static boolean lacksRoute(Kvorum.Failure e) {
+        return e.status == 404 || e.status == 405 || (e.status == 403 && e.getMessage().contains("does not serve this path"));
     }
 
     /** Returns whether a failure shows that no attempt of a request has added its jobs. */
