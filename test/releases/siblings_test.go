@@ -129,7 +129,8 @@ func TestSiblings_RecoverOnlyWhenAllHaveLeftTheCandidate(t *testing.T) {
 			return map[string]string{"red": "too bright"}[colour]
 		})
 		startWorker(u, "host", "slow", func(colour string) string {
-			if slowHas.Store(colour); colour == "red" {
+			slowHas.Store(colour)
+			if colour == "red" {
 				time.Sleep(4 * time.Second)
 			}
 			return ""
