@@ -8,7 +8,5 @@ import (
 
 // Position returns a recent position for a write over HTTP. Its history ID is 0 if the cluster has reported none in time.
 func (c *Conn) Position(ctx context.Context) requestid.Position {
-	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
-	defer cancel()
-	return c.pool.Position(ctx)
+	return c.pool.PositionWithin(ctx, positionTimeout)
 }

@@ -7,7 +7,7 @@ import (
 
 const (
 	// positionTimeout limits the wait for a position. A load balancer without HTTP/2 may never pass one on.
-	positionTimeout = time.Second
+	positionTimeout = 250 * time.Millisecond
 
 	// lackMemory is how long a client uses HTTP after a server has lacked a gRPC service.
 	lackMemory = 10 * time.Second

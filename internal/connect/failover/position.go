@@ -37,6 +37,11 @@ type knownPosition struct {
 // Position returns a recent position of the cluster. Its history ID is 0 if the cluster does not support request IDs, or
 // has not responded in time.
 func (p *Pool) Position(ctx context.Context) requestid.Position {
+	return p.PositionWithin(ctx, verifyTimeout)
+}
+
+// PositionWithin is Position with a shorter limit on the wait.
+func (p *Pool) PositionWithin(ctx context.Context, limit time.Duration) requestid.Position {
 	p.mu.Lock()
 	// The position of the last heartbeat suffices. If a member finds it too old, the write starts over.
 	ageMax := p.timingLocked().slack
@@ -56,7 +61,7 @@ func (p *Pool) Position(ctx context.Context) requestid.Position {
 	}
 	required := p.mu.position.required
 	p.mu.Unlock()
-	limit := verifyTimeout - time.Since(required)
+	limit = min(limit, verifyTimeout-time.Since(required))
 	if end, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(end)/4) // leave most of the time for the write
 	}
