@@ -73,7 +73,10 @@ func (l *leases) get(ctx context.Context, c Caller, began time.Time, ttl time.Du
 		shared.keys++
 		l.mu.Unlock()
 
-		if overdue == nil && !shared.isUsable(false) {
+		if shared.isUsable(false) {
+			return shared.id, nil
+		}
+		if overdue == nil {
 			overdue = time.After(foreignGrantWait)
 		}
 		select {
