@@ -14,7 +14,9 @@ import (
 func baselineProduct(ctx context.Context, kvorum product, version, root, dir string) (product, error) {
 	p := kvorum
 	p.name, p.column, p.binary = baselineName, baselineColumn, version
-	if _, err := exec.LookPath(version); err == nil {
+	// A commit takes precedence, because some systems have a program named HEAD.
+	isCommit := exec.CommandContext(ctx, "git", "-C", root, "rev-parse", "--verify", "--end-of-options", version+"^{commit}").Run() == nil
+	if _, err := exec.LookPath(version); err == nil && !isCommit {
 		return p, nil
 	}
 	source, archive := filepath.Join(dir, "baseline-source"), filepath.Join(dir, "baseline-source.tar")
