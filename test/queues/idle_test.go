@@ -5,7 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -36,6 +42,25 @@ func TestQueue_IdleProxiesDoNotMultiplyTheCostOfAJob(t *testing.T) {
 		t.Logf("a job costs %.1f transactions", each)
 		if each < 3 || each > 3+members-1 {
 			t.Errorf("want from 3 to %d", 3+members-1)
+		}
+	})
+}
+
+// The first attempt of a take may have claimed the last job through another proxy.
+func TestQueue_RepeatedTentativeClaimReceivesItsJob(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		c.User().Run("enqueue mail job")
+		member := queuepb.NewQueuesClient(c.User().Etcd().ActiveConnection())
+		claim := func(id string) (*queuepb.ClaimResponse, error) {
+			ctx := metadata.AppendToOutgoingContext(within(t), "kvorum-tentative", "1", requestid.Header, id)
+			return member.Claim(ctx, &queuepb.ClaimRequest{Queue: "mail", Workers: []*queuepb.Worker{{Ttl: int64(time.Minute)}}})
+		}
+		must(t, errorOf(claim("first")))
+		if r, err := claim("first"); len(r.GetClaims()) != 1 || !r.Repeated {
+			t.Errorf("the repetition returns %v: %v", r, err)
+		}
+		if r, err := claim("other"); status.Code(err) != codes.NotFound {
+			t.Errorf("another take returns %v: %v", r, err)
 		}
 	})
 }

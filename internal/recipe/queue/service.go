@@ -152,13 +152,14 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 	if !member.HasCommands(ctx) {
 		return nil, errEarlierFormat
 	}
+	isRepetition := func() bool { return member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)}) }
 	if r.Probe {
-		return &queuepb.ClaimResponse{Repeated: member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)})}, nil
+		return &queuepb.ClaimResponse{Repeated: isRepetition()}, nil
 	}
 	if headerOf(ctx, tentativeHeader) != "" {
 		isAdmitted, end := q.admitTentative(ctx, c)
 		defer end()
-		if !isAdmitted {
+		if !isAdmitted && !isRepetition() { // an earlier attempt may have claimed the last job
 			return nil, errNoFreeJob
 		}
 	}
