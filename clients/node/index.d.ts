@@ -77,8 +77,10 @@ export interface PutOptions extends WriteOptions {
 }
 
 /** A job for {@link Client.enqueueAll}. */
-export interface Job extends Omit<EnqueueOptions, 'signal'> {
+export interface Job extends Omit<EnqueueOptions, 'signal' | 'id'> {
   body: Data;
+  /** As in {@link EnqueueOptions}. null is the same as no ID. */
+  id?: string | null;
 }
 
 /** The result for one job of {@link Client.enqueueAll}. */
