@@ -51,7 +51,8 @@ func TestWork_ReleasesAJobWhoseCommandExitsCleanlyAfterASignal(t *testing.T) {
 		{"", "the job is available again", `"waiting":1,"claimed":0,"delayed":0,"dead":0`},
 		{"--finish-wait 100ms", "^$", `"waiting":0,"claimed":0,"delayed":0,"dead":0`},
 	} {
-		w := u.Start("work q "+row.flag+" -- sh -c", "trap 'exit 0' TERM; echo runs; sleep 600 & wait")
+		// The subshell prints the line. Until it has reset the trap, it would swallow the signal, and then sleep.
+		w := u.Start("work q "+row.flag+" -- sh -c", "trap 'exit 0' TERM; (echo runs; exec sleep 600) & wait")
 		w.Line("^runs$")
 		w.Signal(syscall.SIGTERM)
 		w.Ends(0, row.output)
