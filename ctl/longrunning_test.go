@@ -177,7 +177,7 @@ func TestLock_LostWhileCommandRuns(t *testing.T) {
 	}
 	finish := filepath.Join(t.TempDir(), "finish")
 	unaware := locked(Etcdctl, "m/1", "echo runs; while [ ! -e '"+finish+"' ]; do sleep 0.1; done; echo done")
-	aware := locked("kvorum", "m/2", "trap 'echo cleans up; exit' TERM; sleep 600 & echo runs; wait")
+	aware := locked("kvorum", "m/2", "trap 'echo cleans up; exit' TERM; (echo runs; exec sleep 600) & wait")
 	start(t, server, "kvorum", "del", "--prefix", "m/").ends(0)
 	aware.prints("^cleans up$", "^Error: the lock was lost, because its key or lease was deleted")
 	aware.ends(1)

@@ -109,7 +109,7 @@ func TestLock_StopsWholeGroup(t *testing.T) {
 	t.Parallel()
 	s := cluster.Start(t, cluster.Options{}).User()
 	holder := func(name string, flags ...string) *cluster.Command {
-		script := `trap 'echo terminated; exit 3' TERM; sleep 600 & echo runs; wait`
+		script := `trap 'echo terminated; exit 3' TERM; (echo runs; exec sleep 600) & wait`
 		p := s.Start("lock --ttl 60 "+name+" "+strings.Join(flags, " ")+" -- sh -c", script)
 		p.Line("^runs$")
 		return p
