@@ -120,6 +120,14 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         async with self.client.lock(self.name, wait=0):
             pass
 
+    async def test_each_call_of_a_decorated_function_holds_the_lock(self):
+        @self.client.lock(self.name)
+        async def count_holders():
+            await asyncio.sleep(0.3)
+            return len(read("locks/" + self.name)["holders"])
+
+        self.assertEqual(await soon(asyncio.gather(count_holders(), count_holders())), [1, 1])
+
     async def test_a_cancelled_job_is_not_acknowledged(self):
         started, cancelled = asyncio.Queue(), asyncio.Queue()
 

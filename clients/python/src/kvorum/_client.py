@@ -5,6 +5,7 @@ import threading
 import uuid
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
+from functools import partial
 from types import TracebackType
 from typing import Any, overload
 
@@ -184,11 +185,13 @@ class Client:
             ttl: The seconds after which the lock expires if this process stops renewing it.
             wait: The seconds after which BusyError is raised if others still hold the lock. It may be 0; None sets no limit.
         """
-        return self._lock(name, ttl, wait, None)
+        return self._locker(name, ttl, wait)(None)
 
-    def _lock(self, name: str, ttl: int, wait: float | None, abandoned: threading.Event | None) -> AbstractContextManager[Lock]:
+    def _locker(
+        self, name: str, ttl: int, wait: float | None
+    ) -> Callable[[threading.Event | None], AbstractContextManager[Lock]]:
         _checks.check_wait(wait)
-        return hold_lock(self._transport, self._tasks, name, _checks.check_ttl(ttl), wait, abandoned)
+        return partial(hold_lock, self._transport, self._tasks, name, _checks.check_ttl(ttl), wait)
 
     def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> None:
         """Call handle(job, check) for one job at a time on a background thread, until close(). Return at once.

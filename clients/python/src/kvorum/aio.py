@@ -117,8 +117,7 @@ class Client:
 
     def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None) -> AbstractAsyncContextManager[Lock]:
         """Return a context manager for "async with". If the lock is lost, its block is cancelled, and it raises LostError."""
-        done = threading.Event()
-        return _hold(self._client._lock(name, ttl, wait, done), done)
+        return _hold(self._client._locker(name, ttl, wait))
 
     def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> Awaitable[None]:
         """Run handle(job, check) for one job at a time, until close(). It returns at once, so awaiting it is optional."""
@@ -238,8 +237,9 @@ class _OnLoop:
 
 
 @asynccontextmanager
-async def _hold(holding: AbstractContextManager[Lock], done: threading.Event) -> AsyncIterator[Lock]:
-    """Let a thread acquire, watch and release a lock. Setting done ends its wait, or releases the lock."""
+async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]]) -> AsyncIterator[Lock]:
+    """Let a thread acquire, watch and release a lock. A decorator reuses the argument for each call, so it must have no state."""
+    done = threading.Event()  # ends the wait, or releases the lock
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     granted: asyncio.Future[Lock] = loop.create_future()
     loss: LostError | None = None
@@ -252,7 +252,7 @@ async def _hold(holding: AbstractContextManager[Lock], done: threading.Event) ->
             task.cancel()
 
     def hold() -> None:
-        with holding as lock:
+        with locker(done) as lock:
             loop.call_soon_threadsafe(granted.set_result, lock)
             try:
                 while not done.wait(_CHECK_INTERVAL) and not loop.is_closed():
