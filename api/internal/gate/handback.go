@@ -121,6 +121,9 @@ func (h *HandBack) ifRemoved(ctx context.Context, m *Method, request func() any,
 	if !errors.Is(err, fault.Stopped) || !h.backend.Status().Removed || !h.mayHandBack(ctx) {
 		return err
 	}
+	if strings.HasPrefix(m.name, "/"+queuepb.Queues_ServiceDesc.ServiceName+"/") {
+		return err // it is a read only for the audit log, and may have been proposed
+	}
 	r := request()
 	isRead := r != nil && (m.reads || onlyReads(r)) && h.needs(ctx, m, r) != thisMember
 	if isRead || m.name == pb.Lease_LeaseKeepAlive_FullMethodName {
