@@ -129,7 +129,15 @@ func checkUncertainJobs(d driver) {
 	cases := []struct {
 		statuses []int // of the attempts
 		want     string
-	}{{[]int{403}, "refused"}, {[]int{507}, "refused"}, {[]int{503, 403}, "uncertain"}, {[]int{500}, "uncertain"}}
+	}{
+		{[]int{403}, "refused"},
+		{[]int{507}, "refused"},
+		{[]int{503, 403}, "uncertain"},
+		{[]int{500}, "uncertain"},
+		{[]int{408}, "uncertain"},
+		{[]int{499}, "uncertain"},
+		{[]int{520}, "uncertain"},
+	}
 	statuses := make(chan int, 2)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		select {

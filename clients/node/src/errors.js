@@ -60,11 +60,13 @@ class ClosedError extends Error {
 const afterAttempt = new WeakSet();
 
 /**
- * Returns whether a write may have been applied despite an error.
+ * Returns whether a write may have been applied despite an error. A balancer may send 408 or 499 after it has forwarded one.
  * @param {KvorumError} error
  */
 function isUncertain(error) {
-  return error instanceof UnavailableError || error.status === 500 || afterAttempt.has(error);
+  const { status } = error;
+  const isRefusal = status === 507 || (status >= 400 && status < 500 && status !== 408 && status !== 499);
+  return error instanceof UnavailableError || !isRefusal || afterAttempt.has(error);
 }
 
 /** A callback returns work that the client cannot run. */

@@ -61,9 +61,14 @@ final class Batch {
         return e.status == 404 || e.status == 405 || (e.status == 403 && e.getMessage().contains("does not serve this path"));
     }
 
-    /** Returns whether a failure shows that no attempt of a request has added its jobs. */
+    /**
+     * Returns whether a failure shows that no attempt of a request has added its jobs. A balancer may send 408 or 499 after it has
+     * forwarded the request.
+     */
     private static boolean isRefusal(Kvorum.Failure failure) {
-        return failure instanceof RejectedException e && e.status != 500 && !e.followsAttempt;
+        int status = failure.status;
+        boolean isFinal = status == 507 || (status >= 400 && status < 500 && status != 408 && status != 499);
+        return isFinal && failure instanceof RejectedException e && !e.followsAttempt;
     }
 
     /** Returns how many jobs fit into the next request. */
