@@ -3,6 +3,7 @@ import subprocess
 import sys
 import textwrap
 import unittest
+from pathlib import Path
 
 from support import PATIENCE, URL, directory, new_folder, read, statuses, store, unique, until
 
@@ -18,12 +19,17 @@ def until(condition):
     while not condition():
         time.sleep(0.05)
 """
+GREEN = "from gevent import monkey; monkey.patch_all()" + PRELUDE
+WEB = Path(__file__).resolve().parents[3] / "bin/web"
+
+needs_gevent = unittest.skipUnless(any(WEB.glob("lib/*/site-packages/gevent")), "needs gevent, which .ci/run full installs")
 
 
 class Fork(unittest.TestCase):
-    def run_program(self, source):
+    def run_program(self, source, green=False):
         self.name, self.prefix = unique(), new_folder("old")
-        command = [sys.executable, "-W", "ignore", "-c", PRELUDE + textwrap.dedent(source), URL, self.name, self.prefix]
+        python, prelude = (WEB / "bin/python3", GREEN) if green else (sys.executable, PRELUDE)
+        command = [python, "-W", "ignore", "-c", prelude + textwrap.dedent(source), URL, self.name, self.prefix]
         self.program = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=directory.name, start_new_session=True
         )
@@ -265,3 +271,42 @@ class Fork(unittest.TestCase):
         """)
         self.assertEqual(self.program.wait(PATIENCE), 1)
         self.assertEqual(len(statuses(self.prefix)), 1)
+
+    @needs_gevent
+    def test_no_green_thread_runs_in_the_child_of_subprocess(self):
+        source = """
+            import gevent, subprocess
+            client.follow(prefix, "m", name, config.update)
+            parent, output = os.getpid(), os.dup(1)
+            def serve():
+                while os.getpid() == parent:
+                    time.sleep(0)
+                os.write(output, b"in the child\\n")
+            gevent.spawn(serve)
+            subprocess.run(["true"])
+            say("done")
+        """
+        self.run_program(source, green=True)
+        self.expect("done")
+
+    @needs_gevent
+    def test_a_child_with_green_threads_lives_and_follows(self):
+        source = """
+            client.follow(prefix, "m", name, config.update)
+            client.register(name, "one", "10.0.0.1:80")
+            client.work(name, lambda job, check: say("job", os.getpid() == parent))
+            parent = os.getpid()
+            time.sleep(1)
+            if child := os.fork():
+                say("status", os.waitpid(child, 0)[1])
+            else:
+                time.sleep(4)
+                client.put(prefix + "value", "new")
+                until(lambda: config["value"] == "new")
+                client.enqueue(name, "job")
+                time.sleep(2)
+                os._exit(1)
+        """
+        self.run_program(source, green=True)
+        self.expect("job True")
+        self.expect("status 256")

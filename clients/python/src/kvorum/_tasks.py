@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from . import _exits
+from . import _exits, _green
 from ._errors import ClosedError, Error, UnavailableError, describe
 from ._timing import CLOSE, FORK
 
@@ -100,16 +100,29 @@ class Tasks:
         _exits.observe(_close_inherited)
 
     def _spawn(self, task: Task, *, inherited: bool) -> None:
-        thread = threading.Thread(target=self._run, args=(task, inherited), name="kvorum: " + task.name, daemon=True)
-        self._threads[thread] = task
-        thread.start()
+        def run() -> None:
+            _green.halt_if_copied(pid)
+            self._run(task, inherited, pid)
+            self._threads.pop(thread)  # current_thread() changes if gevent patches a running process
 
-    def _run(self, task: Task, inherited: bool) -> None:
+        pid = self.pid
+        thread = threading.Thread(target=run, name="kvorum: " + task.name, daemon=True)
+        self._threads[thread] = task
+        if inherited:
+            _green.start_after_fork(thread)
+        else:
+            thread.start()
+
+    def _run(self, task: Task, inherited: bool, pid: int) -> None:
+        def pause(seconds: float) -> bool:
+            is_closing = self.closing.wait(seconds)
+            _green.halt_if_copied(pid)
+            return is_closing
+
         def is_replaced() -> bool:
             return inherited and task.subject in _own_subjects
 
-        if inherited and (self.closing.wait(FORK) or is_replaced() or not (task.resume and task.resume())):
-            self._threads.pop(threading.current_thread())
+        if inherited and (pause(FORK) or is_replaced() or not (task.resume and task.resume())):
             return
         logged = None  # an outage repeats the same failure
         while not self.closing.is_set() and not is_replaced():
@@ -121,10 +134,9 @@ class Tasks:
             if failure is not None and text != logged:
                 _log_failure(task.name, failure)
             logged = text
-            self.closing.wait(began + (1 if text else task.interval) - time.monotonic())
+            pause(began + (1 if text else task.interval) - time.monotonic())
         if task.last and (failure := failure_of(task.last)) is not None:
             _log_failure(task.name, failure)
-        self._threads.pop(threading.current_thread())
 
 
 def failure_of(action: Callable[[], object]) -> BaseException | None:
@@ -138,6 +150,7 @@ def failure_of(action: Callable[[], object]) -> BaseException | None:
         action()
     except BaseException as error:
         failure = error
+    _green.halt_if_copied(pid)
     if os.getpid() != pid:
         os._exit(int(bool(failure.code if isinstance(failure, SystemExit) else failure is not None)))
     return failure
@@ -161,6 +174,7 @@ def _note_fork() -> None:
 
 
 def _enter_child() -> None:
+    _green.note_forking_thread()
     _own_subjects.clear()
     for tasks in _snapshot():
         tasks.notice_fork()

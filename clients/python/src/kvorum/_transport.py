@@ -1,5 +1,6 @@
 import base64
 import json
+import os
 import random
 import re
 import selectors
@@ -13,6 +14,7 @@ from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
+from . import _green
 from ._connections import Connections
 from ._errors import ClosedError, Error, RejectedError, UnavailableError, describe
 from ._tasks import Tasks
@@ -66,7 +68,9 @@ class Transport:
         timeout += _seconds(query.get("wait", 0))
         cancel = threading.Event() if final else self._tasks.closing
         deadline, pause, is_repeated = time.monotonic() + retry_for, 0.05, False
+        pid = os.getpid()
         while True:
+            _green.halt_if_copied(pid)
             try:
                 return self._attempt(method, target, content, headers, timeout, abortable)
             except RejectedError as error:
@@ -95,11 +99,12 @@ class Transport:
     def _attempt(
         self, method: str, target: str, body: bytes | None, headers: dict[str, str], timeout: float, abortable: bool
     ) -> Response:
-        request = f"{method} {target.partition('?')[0]}"
+        request, pid = f"{method} {target.partition('?')[0]}", os.getpid()
         try:
             with self._connections.borrow(timeout) as connection:
-                response = _exchange(connection, method, target, body, headers, self._tasks.closing if abortable else None)
+                response = _exchange(connection, method, target, body, headers, self._tasks.closing if abortable else None, pid)
                 content = response.read()
+                _green.halt_if_copied(pid)  # a copy would offer its parent's connection for reuse
         except (OSError, HTTPException) as cause:
             raise UnavailableError(0, f"{request}: {describe(cause)}") from cause
         if response.status >= 300:
@@ -128,7 +133,11 @@ def _exchange(
     body: bytes | None,
     headers: dict[str, str],
     abort: threading.Event | None,
+    pid: int,
 ) -> HTTPResponse:
+    if not connection.sock:
+        connection.connect()
+    _green.halt_if_copied(pid)  # a copy would send the request again on its parent's connection
     try:
         connection.request(method, target, body, headers)
     except (ConnectionError, ssl.SSLEOFError):
@@ -137,18 +146,19 @@ def _exchange(
             with suppress(OSError, HTTPException):
                 return connection.getresponse()
         raise
-    if abort:
+    if abort or _green.is_green():  # a green thread that a fork copies meanwhile must not read its parent's response
         _await_response(connection, abort)
+        _green.halt_if_copied(pid)
     return connection.getresponse()
 
 
-def _await_response(connection: HTTPConnection, abort: threading.Event) -> None:
+def _await_response(connection: HTTPConnection, abort: threading.Event | None) -> None:
     """Check abort only after a pause, so that the server has received the request before any later one."""
     deadline = time.monotonic() + (connection.sock.gettimeout() or 0)
     with selectors.DefaultSelector() as selector:
         selector.register(connection.sock, selectors.EVENT_READ)
         while not selector.select(0.5):
-            if abort.is_set():
+            if abort and abort.is_set():
                 raise ClosedError
             if time.monotonic() > deadline:
                 raise TimeoutError("timed out")
