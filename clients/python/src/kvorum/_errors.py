@@ -47,7 +47,7 @@ class ClosedError(RuntimeError):
 
 
 def is_uncertain(error: Error) -> bool:
-    """Return whether a write may have been applied despite an error. A balancer may send 408 or 499 after it has forwarded one."""
+    """Return whether a write may have been applied despite an error. A balancer may send 408 or 499 after forwarding it."""
     is_refusal = error.status == 507 or (400 <= error.status < 500 and error.status not in (408, 499))
     return isinstance(error, UnavailableError) or not is_refusal or error._follows_attempt
 
