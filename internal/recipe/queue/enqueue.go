@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
@@ -76,6 +78,7 @@ type Submission struct {
 	Index   int    // in its request
 	Request []byte // equal for the attempts of one request; nil unless that has an ID
 	Command *queuepb.EnqueueCommand
+	delay   *sharedLease // the lease of its delay, or nil
 
 	Added *queuepb.PutResponse
 	Err   error // why it was not added
@@ -88,14 +91,18 @@ type executor func(context.Context, Caller, []*Submission) error
 // add turns jobs into commands, and has them executed. hasID says that the execution recognizes a repetition of the request. Afterwards,
 // each submission has a result.
 func (q *queue) add(ctx context.Context, c Caller, all []*Submission, hasID bool, execute executor) {
-	pending := all
+	pending, isBatch := all, len(all) > 1
+	if isBatch { // Only a member executes those, and unlike etcd, it never applies a write that it refuses.
+		defer q.revokeDelays(c, all, func(s *Submission) bool { return s.Added.GetDuplicate() || (s.Err != nil && isRefusal(s.Err)) })
+	}
 	rejection := q.module.space.check(ctx, c.Store)
 	if rejection == nil {
-		rejection = q.producerLeases.retry(func() (err error) {
-			for _, s := range pending {
-				if s.Command, err = q.enqueueCommand(ctx, c, s.job); err != nil {
-					return err
+		rejection = q.producerLeases.retry(func() error {
+			if err := q.setCommands(ctx, c, pending); err != nil {
+				if isBatch {
+					q.revokeDelays(c, pending, func(*Submission) bool { return true })
 				}
+				return err
 			}
 			if err := execute(ctx, c, pending); err != nil {
 				return err
@@ -142,17 +149,69 @@ func fail(all []*Submission, err error) {
 	}
 }
 
-func (q *queue) enqueueCommand(ctx context.Context, c Caller, job *queuepb.Job) (_ *queuepb.EnqueueCommand, err error) {
-	began := time.Now()
-	command := &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job, Time: began.UnixMilli()}
-	if delay := time.Duration(job.Delay); delay > 0 {
-		command.Due = q.module.dueTime(began, delay)
-		command.DelayLease, err = q.producerLeases.get(ctx, c, began, delay)
+// leaseCallsMax is the number of leases that one batch grants or revokes at a time.
+const leaseCallsMax = 128
+
+// setCommands gives each submission its command. Jobs with different delays need different leases, which it grants concurrently.
+// Otherwise each would cost a commit, and the first leases could expire before the last was granted.
+func (q *queue) setCommands(ctx context.Context, c Caller, all []*Submission) error {
+	began, first := time.Now(), all[0].job
+	if !slices.ContainsFunc(all, func(s *Submission) bool { return s.job.Delay != first.Delay || s.job.KeyTtl != first.KeyTtl }) {
+		for _, s := range all {
+			if err := q.setCommand(ctx, c, began, s); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
-	if len(job.Key) > 0 && err == nil {
-		command.KeyLease, err = q.producerLeases.get(ctx, c, began, time.Duration(job.KeyTtl))
+	grants, untilFailure := errgroup.WithContext(ctx)
+	grants.SetLimit(leaseCallsMax)
+	for _, s := range all {
+		grants.Go(func() error {
+			if err := untilFailure.Err(); err != nil {
+				return err
+			}
+			return q.setCommand(ctx, c, began, s) // a canceled grant could leave a lease behind
+		})
 	}
-	return command, err
+	return grants.Wait()
+}
+
+func (q *queue) setCommand(ctx context.Context, c Caller, began time.Time, s *Submission) (err error) {
+	s.Command = &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: s.job, Time: began.UnixMilli()}
+	if delay := time.Duration(s.job.Delay); delay > 0 {
+		if s.delay, err = q.producerLeases.share(ctx, c, began, delay); err != nil {
+			return err
+		}
+		s.Command.Due, s.Command.DelayLease = q.module.dueTime(began, delay), s.delay.id
+	}
+	if len(s.job.Key) > 0 {
+		s.Command.KeyLease, err = q.producerLeases.get(ctx, c, began, time.Duration(s.job.KeyTtl))
+	}
+	return err
+}
+
+// revokeDelays revokes the leases that only the delays of skipped jobs would have used. A few refused batches could otherwise fill the
+// producer's allowance of leases for as long as those delays.
+func (q *queue) revokeDelays(c Caller, all []*Submission, isSkipped func(*Submission) bool) {
+	ctx, cancel := q.module.writeContext()
+	defer cancel()
+	var revocations errgroup.Group
+	revocations.SetLimit(leaseCallsMax)
+	for _, s := range all {
+		shared := s.delay
+		if shared == nil || !isSkipped(s) {
+			continue
+		}
+		s.delay = nil
+		if q.producerLeases.giveBack(shared) {
+			revocations.Go(func() error {
+				_, err := c.Store.Lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: shared.id})
+				return err
+			})
+		}
+	}
+	_ = revocations.Wait() // a lease that remains expires
 }
 
 // explainFull replaces the errors of jobs that have found the queue at their limit.

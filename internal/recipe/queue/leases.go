@@ -53,6 +53,15 @@ const spentLeasesMax = 64
 
 // get returns a lease that lasts for at least ttl, counted from a time that is not in the future.
 func (l *leases) get(ctx context.Context, c Caller, began time.Time, ttl time.Duration) (int64, error) {
+	shared, err := l.share(ctx, c, began, ttl)
+	if err != nil {
+		return 0, err
+	}
+	return shared.id, nil
+}
+
+// share is get for a caller that may call giveBack.
+func (l *leases) share(ctx context.Context, c Caller, began time.Time, ttl time.Duration) (*sharedLease, error) {
 	seconds := kv.Seconds(ttl)
 	isSpent := func(_ int64, s *sharedLease) bool {
 		return began.Sub(s.requested) >= time.Second || s.keys >= leaseKeysMax
@@ -68,13 +77,16 @@ func (l *leases) get(ctx context.Context, c Caller, began time.Time, ttl time.Du
 			own := &sharedLease{requested: time.Now(), requester: c.Key, keys: 1, granted: make(chan struct{})}
 			l.byTTL[seconds] = own
 			l.mu.Unlock()
-			return l.fill(ctx, c.Store, own, shared, seconds)
+			if err := l.fill(ctx, c.Store, own, shared, seconds); err != nil {
+				return nil, err
+			}
+			return own, nil
 		}
 		shared.keys++
 		l.mu.Unlock()
 
 		if shared.isUsable(false) {
-			return shared.id, nil
+			return shared, nil
 		}
 		if overdue == nil {
 			overdue = time.After(foreignGrantWait)
@@ -82,14 +94,26 @@ func (l *leases) get(ctx context.Context, c Caller, began time.Time, ttl time.Du
 		select {
 		case <-shared.granted:
 			if shared.id != 0 {
-				return shared.id, nil
+				return shared, nil
 			}
 		case <-overdue:
 			waitsForOthers = false
 		case <-ctx.Done():
-			return 0, ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
+}
+
+// giveBack records that a caller of share has certainly attached no key to a lease. It reports whether that holds for all of them. The
+// lease is then no longer handed out, and may be revoked. It is not for the leases of workers, which fill may reuse.
+func (l *leases) giveBack(shared *sharedLease) (isUnused bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if shared.keys--; shared.keys > 0 {
+		return false
+	}
+	shared.keys = leaseKeysMax
+	return true
 }
 
 // isUsable reports whether the lease exists. While it is being granted, the result is the argument.
@@ -103,7 +127,7 @@ func (s *sharedLease) isUsable(ifPending bool) bool {
 }
 
 // fill grants a lease that replaces previous, which may be nil.
-func (l *leases) fill(ctx context.Context, s coord.Store, own, previous *sharedLease, seconds int64) (int64, error) {
+func (l *leases) fill(ctx context.Context, s coord.Store, own, previous *sharedLease, seconds int64) error {
 	id, err := l.grant(ctx, s, seconds+1)
 	if coord.Is(err, fault.LeaseQuota) && l.class == quotaclass.WorkerLease && previous != nil && previous.isUsable(false) {
 		// Workers must continue, even with long TTLs. The price is that the other keys of the lease last longer.
@@ -120,7 +144,7 @@ func (l *leases) fill(ctx context.Context, s coord.Store, own, previous *sharedL
 	}
 	own.id = id
 	close(own.granted)
-	return id, err
+	return err
 }
 
 func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64, error) {
