@@ -2,8 +2,11 @@
 
 import inspect
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
+
+from ._timing import STALL
 
 _NEEDS_LOOP = "is asynchronous, and this client cannot run it; use kvorum.aio.Client"
 _YIELDS = "is a generator, whose body would never run; remove its yield"
@@ -28,19 +31,40 @@ def blocking(name: str, function: Callable[..., object]) -> Callable[..., object
     check_callback(name, function)
     if inspect.iscoroutinefunction(function):
         raise UnfinishedError(f"{name} {_NEEDS_LOOP}")
-    return lambda *args: _finish(name, function(*args))
+    return _Blocking(name, function)
 
 
-def _finish(name: str, result: object) -> object:
-    while isinstance(result, Future):
-        result = result.result()
-    pools = sys.modules.get("multiprocessing.pool")  # importing it would slow every start
-    if pools and isinstance(result, pools.AsyncResult):
-        return _finish(name, result.get())
-    if inspect.isawaitable(result):
-        if inspect.iscoroutine(result):
-            result.close()
-        raise UnfinishedError(f"{name} {_NEEDS_LOOP}")
-    if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise UnfinishedError(f"{name} {_YIELDS}")
-    return result
+def is_stalled(callback: Callable[..., object]) -> bool:
+    """Return whether a result of blocking has waited for STALL seconds for a future that is not running."""
+    if not isinstance(callback, _Blocking) or not (awaited := callback.awaited):
+        return False
+    future, since = awaited
+    return not future.running() and not future.done() and time.monotonic() - since > STALL
+
+
+class _Blocking:
+    def __init__(self, name: str, function: Callable[..., object]) -> None:
+        self._name = name
+        self._function = function
+        self.awaited: tuple[Future[object], float] | None = None  # with the time.monotonic() at which the wait began
+
+    def __call__(self, *args: object) -> object:
+        try:
+            return self._finish(self._function(*args))
+        finally:
+            self.awaited = None
+
+    def _finish(self, result: object) -> object:
+        while isinstance(result, Future):
+            self.awaited = result, time.monotonic()
+            result = result.result()
+        pools = sys.modules.get("multiprocessing.pool")  # importing it would slow every start
+        if pools and isinstance(result, pools.AsyncResult):
+            return self._finish(result.get())
+        if inspect.isawaitable(result):
+            if inspect.iscoroutine(result):
+                result.close()
+            raise UnfinishedError(f"{self._name} {_NEEDS_LOOP}")
+        if inspect.isgenerator(result) or inspect.isasyncgen(result):
+            raise UnfinishedError(f"{self._name} {_YIELDS}")
+        return result

@@ -5,7 +5,7 @@ import uuid
 from collections.abc import Callable
 
 from ._cache import Cache
-from ._callbacks import UnfinishedError
+from ._callbacks import UnfinishedError, is_stalled
 from ._errors import RejectedError, describe
 from ._folder import Content, Folder
 from ._process import Sibling, is_helper
@@ -82,6 +82,10 @@ class Follower:
             if self._fatal:
                 raise self._fatal
             self._tasks.check_open()
+            # The future of asyncio.run_coroutine_threadsafe may need an event loop that this thread runs, so waiting for it would
+            # never end. The task still waits for it before it confirms the version.
+            if is_stalled(self._apply):
+                self._configured.set()
 
     def _resume(self) -> bool:
         self._sibling.forked(self._tasks.parent)

@@ -8,4 +8,5 @@ BRIEF_RETRY = 2  # outlasts a change of the leader
 FINAL_RETRY = 5  # of a request that gives something up, which would otherwise expire
 FORK = 0.5  # after which a forked child takes part in rollouts and registrations
 JOIN = 3  # within which the server knows a forked child, also on a busy machine
+STALL = 1  # after which follow no longer waits for a future that is not running
 CLOSE = 10  # how long close() waits
