@@ -1,30 +1,56 @@
 package clientpkg
 
 import (
+	"bytes"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/evanw/esbuild/pkg/api"
 )
 
+const nodeSource = "../../../clients/node"
+
 // TestNode_RunsInABundle bundles a program with the library. An ES module has no require, and the oldest supported Node lacks
 // process.getBuiltinModule.
 func TestNode_RunsInABundle(t *testing.T) {
-	if _, err := exec.LookPath("node"); err != nil {
-		t.Skip("NOT TESTED: Node is not installed")
-	}
-	library, err := filepath.Abs("../../../clients/node")
+	library, err := filepath.Abs(nodeSource)
 	if err != nil {
 		t.Fatal(err)
+	}
+	runBundles(t, library)
+}
+
+// Without a plugin, Rollup reads only ES modules.
+func TestNode_PackageNeedsNoCommonJSInABundle(t *testing.T) {
+	built, err := buildNode(nodeSource, "1.2.3")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	unpack := exec.Command("tar", "-xzf", "-", "-C", dir)
+	unpack.Stdin = bytes.NewReader(built["node-kvorum-1.2.3.tgz"])
+	if output, err := unpack.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	if metafile := runBundles(t, filepath.Join(dir, "package")); strings.Contains(metafile, `"format": "cjs"`) {
+		t.Errorf("a bundler reads CommonJS:\n%s", metafile)
+	}
+}
+
+// runBundles runs a program that imports the package in a folder, as a bundle of each format. It returns the bundler's list of inputs.
+func runBundles(t *testing.T, library string) (metafile string) {
+	if _, err := exec.LookPath("node"); err != nil {
+		t.Skip("NOT TESTED: Node is not installed")
 	}
 	for name, format := range map[string]api.Format{"bundle.mjs": api.FormatESModule, "bundle.cjs": api.FormatCommonJS} {
 		bundle := filepath.Join(t.TempDir(), name)
 		result := api.Build(api.BuildOptions{
 			Stdin:  &api.StdinOptions{Contents: `import { Client } from 'kvorum'; new Client('http://127.0.0.1:1').close();`, ResolveDir: library},
 			Banner: map[string]string{"js": "delete process.getBuiltinModule;"},
-			Bundle: true, Platform: api.PlatformNode, Format: format,
+			Bundle: true, Platform: api.PlatformNode, Format: format, Metafile: true,
 		})
 		if len(result.Errors) > 0 {
 			t.Fatal(result.Errors[0].Text)
@@ -35,5 +61,7 @@ func TestNode_RunsInABundle(t *testing.T) {
 		if output, err := exec.Command("node", bundle).CombinedOutput(); err != nil {
 			t.Errorf("%s: %v\n%s", name, err, output)
 		}
+		metafile = result.Metafile
 	}
+	return metafile
 }
