@@ -310,3 +310,16 @@ class Fork(unittest.TestCase):
         self.run_program(source, green=True)
         self.expect("job True")
         self.expect("status 256")
+
+    @needs_gevent
+    def test_green_and_native_threads_can_share_a_client(self):
+        # gunicorn's gevent worker has both kinds: it is patched after the fork has resumed the inherited tasks.
+        source = """
+            import gevent
+            client.put(name, bytes(1_000_000))  # so large that a read waits for its socket
+            def count():
+                return sum(client.get(name) is not None for _ in range(20))
+            say(count(), gevent.get_hub().threadpool.apply(count), count())
+        """
+        self.run_program(source, green=True)
+        self.expect("20 20 20")
