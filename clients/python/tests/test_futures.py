@@ -4,7 +4,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import kvorum
-from support import PATIENCE, URL, new_folder, path, statuses, unique, until
+from support import PATIENCE, URL, new_folder, path, read, statuses, unique, until
 
 
 class FollowWithFutures(unittest.TestCase):
@@ -36,3 +36,29 @@ class FollowWithFutures(unittest.TestCase):
 
         self.follow(lambda keys: self.threads.submit(reload, keys))
         self.assertEqual(self.config, {"value": "good"})
+
+
+class LockAsDecorator(unittest.TestCase):
+    def setUp(self):
+        self.client, self.name = kvorum.Client(URL), unique()
+        self.addCleanup(self.client.close)
+
+    def test_each_call_holds_the_lock(self):
+        @self.client.lock(self.name)
+        def count_holders():
+            time.sleep(0.3)
+            return len(read("locks/" + self.name)["holders"])
+
+        with ThreadPoolExecutor() as threads:
+            self.assertEqual(list(threads.map(lambda _: count_holders(), range(2))), [1, 1])
+
+    def test_a_function_that_runs_after_its_call_is_refused(self):
+        async def coroutine():
+            pass
+
+        def generator():
+            yield
+
+        for function in coroutine, generator:
+            with self.assertRaisesRegex(TypeError, "would be released"):
+                self.client.lock(self.name)(function)

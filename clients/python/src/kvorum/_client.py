@@ -15,7 +15,7 @@ from ._callbacks import blocking
 from ._folder import Folder
 from ._follower import Follower
 from ._keys import Entry
-from ._lock import Lock, hold_lock
+from ._lock import Holding, Lock, hold_lock
 from ._registration import Registration
 from ._resolver import Resolver
 from ._tasks import Tasks
@@ -185,7 +185,7 @@ class Client:
             ttl: The seconds after which the lock expires if this process stops renewing it.
             wait: The seconds after which BusyError is raised if others still hold the lock. It may be 0; None sets no limit.
         """
-        return self._locker(name, ttl, wait)(None)
+        return Holding(partial(self._locker(name, ttl, wait), None))
 
     def _locker(
         self, name: str, ttl: int, wait: float | None

@@ -1,3 +1,4 @@
+import inspect
 import json
 import math
 import os
@@ -5,7 +6,8 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import wraps
 from typing import Any, NamedTuple
 
 from ._errors import BusyError, ClosedError, Error, RejectedError
@@ -26,6 +28,32 @@ class Lock(NamedTuple):
 
     fence: str
     check: Callable[[], None]
+
+
+class Holding(AbstractContextManager[Lock]):
+    """Holds a lock during a block, or during each call of a function that it decorates."""
+
+    def __init__(self, hold: Callable[[], AbstractContextManager[Lock]]) -> None:
+        self._hold, self._block = hold, hold()
+
+    def __enter__(self) -> Lock:
+        return self._block.__enter__()
+
+    def __exit__(self, *failure: Any) -> bool | None:
+        return self._block.__exit__(*failure)
+
+    def __call__(self, function: Callable[..., object]) -> Callable[..., object]:
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("the lock would be released before an asynchronous function runs; use kvorum.aio.Client")
+        if inspect.isgeneratorfunction(function):
+            raise TypeError('the lock would be released before a generator runs; use "with" in its body')
+
+        @wraps(function)
+        def call(*args: object, **options: object) -> object:
+            with self._hold():
+                return function(*args, **options)
+
+        return call
 
 
 @contextmanager
