@@ -138,3 +138,25 @@ func (s *shop) shipped() []string {
 }
 
 func (s *shop) String() string { return fmt.Sprintf("%s (%s)", s.machine, s.command) }
+
+// TestFrameworks_CloseWhenAllProcessesGetTheSignal stops the recipe for Express as systemd and Ctrl-C do. A worker then gets the
+// signal twice, because the primary passes it on.
+func TestFrameworks_CloseWhenAllProcessesGetTheSignal(t *testing.T) {
+	testenv.Full(t)
+	programs, express := frameworks(t)
+	in := install(t)
+	c := cluster.Start(t, cluster.Options{Proxy: true})
+	root := c.Admin()
+	root.Run("put " + shopFolder + "greeting Hello")
+	variables := []string{
+		"PROXY=" + c.Proxy.URL, "PATH=" + programs + ":" + os.Getenv("PATH"), "PYTHONPATH=" + in.path("site-packages"), "NODE_PATH=" + express,
+	}
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
+		s := newShop(t, recipes[slices.IndexFunc(recipes, func(r recipe) bool { return r.machine == "express" })], in, variables)
+		s.start()
+		root.Await("GET services/shop?format=text", s.addr)
+		cluster.Must(t, syscall.Kill(-s.server.Child.Process.Pid, signal))
+		s.server.ExitCode()
+		root.Want("GET services/shop?all", "", 200, `"instances":[]`)
+	}
+}
