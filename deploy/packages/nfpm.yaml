@@ -27,6 +27,7 @@ contents:
   - { src: "${SOURCE}/deploy/systemd/kvorum-proxy.service", dst: /usr/lib/systemd/system/kvorum-proxy.service }
   - { src: "${SOURCE}/deploy/systemd/kvorum-sync@.service", dst: "/usr/lib/systemd/system/kvorum-sync@.service" }
   - { src: "${SOURCE}/deploy/systemd/kvorum-register@.service", dst: "/usr/lib/systemd/system/kvorum-register@.service" }
+  - { src: "${SOURCE}/deploy/systemd/kvorum-agents.target", dst: /usr/lib/systemd/system/kvorum-agents.target }
   - { src: "${SOURCE}/deploy/systemd/etcd.conf", dst: /etc/etcd/etcd.conf, type: config|noreplace, file_info: { mode: 0640 } } # may contain passwords
   - { src: "${SOURCE}/deploy/systemd/proxy.conf", dst: /etc/kvorum/proxy.conf, type: config|noreplace, file_info: { mode: 0640 } }
   - { dst: /etc/kvorum/sync, type: dir }

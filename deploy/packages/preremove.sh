@@ -4,5 +4,5 @@ set -e
 
 case "$1" in remove | 0) ;; *) exit 0 ;; esac
 if [ -d /run/systemd/system ]; then
-	systemctl disable --now kvorum kvorum-witness kvorum-proxy
+	systemctl disable --now kvorum kvorum-witness kvorum-proxy kvorum-agents.target
 fi

@@ -107,12 +107,29 @@ systemctl restart shop
 step "the agents stop before a local member"
 listed
 # A shutdown stops them in one transaction, as this target does.
-units="kvorum.service kvorum-sync@shop.service shop.service"
+units="kvorum.service kvorum-agents.target kvorum-sync@shop.service shop.service"
 printf '%s\n' '[Unit]' "Conflicts=$units" "After=$units" >/run/systemd/system/stopped.target
 systemctl start stopped.target
 systemctl start kvorum
 never grep ' current \| silent ' <(kvorum machines)
 never grep 'passing\|silent' <(kvorum services shop 2>&1)
+
+step "the agents start while a local member waits for a quorum"
+systemctl stop kvorum
+cp /etc/etcd/etcd.conf /tmp/single.conf
+cat >>/etc/etcd/etcd.conf <<CONF
+ETCD_DATA_DIR="/var/lib/kvorum/waiting"
+ETCD_INITIAL_CLUSTER="m1=http://127.0.0.1:2480,m2=http://127.0.0.1:2680"
+CONF
+systemctl start --no-block kvorum
+timeout 30 systemctl start shop kvorum-sync@shop kvorum-register@shop
+[ "$(systemctl is-active kvorum)" = activating ]
+systemctl stop kvorum
+cp /tmp/single.conf /etc/etcd/etcd.conf
+systemctl start kvorum
+listed
+current
+systemctl stop shop kvorum-sync@shop
 systemctl disable --runtime kvorum-register@shop
 rm /etc/kvorum/{sync,register}/shop.conf
 
