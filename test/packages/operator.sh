@@ -38,6 +38,10 @@ etcdctl put greeting hello
 [ "$(ps -o user= -p "$(systemctl show -P MainPID kvorum)")" = etcd ]
 kvorum join-token | grep 'systemctl restart kvorum'
 
+step "config check examines the data directory of the unit"
+[ "$(setpriv --reuid etcd --regid etcd --clear-groups kvorum config check /etc/etcd/etcd.conf)" = 'The configuration is valid.' ]
+[[ "$(kvorum config check /etc/etcd/etcd.conf --wal-dir /var/lib/kvorum/wal)" = *'the log of this member is in /var/lib/kvorum/default/'* ]]
+
 step "restore a backup as root: the server can read the data"
 mkdir /tmp/backups
 kvorum backup now /tmp/backups
@@ -151,6 +155,9 @@ CONF
 systemctl start kvorum-witness # returns when it votes
 etcdctl member list | grep witness
 [ "$(ps -o user= -p "$(systemctl show -P MainPID kvorum-witness)")" = etcd ]
+systemctl --quiet disable kvorum && systemctl --quiet enable kvorum-witness
+never grep 'belongs to a witness' <(kvorum config check /etc/etcd/etcd.conf)
+systemctl --quiet disable kvorum-witness && systemctl --quiet enable kvorum
 until kvorum member remove witness; do sleep 1; done # it must have been connected for five seconds
 until never systemctl --quiet is-active kvorum-witness; do sleep 1; done
 cp /tmp/member.conf /etc/etcd/etcd.conf

@@ -50,10 +50,24 @@ func unitDataDir() string {
 	return packagedDataDir
 }
 
+func unitEnv() []string {
+	return []string{"ETCD_DATA_DIR=" + unitDataDir(), "STATE_DIRECTORY=" + filepath.Dir(packagedDataDir)}
+}
+
+// UnitEnvFor returns the variables that the server's unit sets before it reads a file. It returns nil for any other file, and on
+// the machine of a witness, whose data directory a server refuses.
+func UnitEnvFor(file string) []string {
+	given, _ := os.Stat(file) // SameFile is false for a missing file
+	packaged, _ := os.Stat(packagedConfig)
+	if !Packaged() || !os.SameFile(given, packaged) || unitDataDir() == packagedWitnessDir {
+		return nil
+	}
+	return unitEnv()
+}
+
 func serviceEnv(file string, env []string) []string {
-	fromUnit := []string{"ETCD_DATA_DIR=" + unitDataDir(), "STATE_DIRECTORY=" + filepath.Dir(packagedDataDir)}
-	fromFile, _ := readVariables(file)            // a command may run as a user that cannot read it
-	return slices.Concat(fromUnit, fromFile, env) // the last definition of a variable wins
+	fromFile, _ := readVariables(file)             // a command may run as a user that cannot read it
+	return slices.Concat(unitEnv(), fromFile, env) // the last definition of a variable wins
 }
 
 // ServerSettings returns the settings of the server with a name on this machine, or of the only one if it is empty.

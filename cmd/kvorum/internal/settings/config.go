@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
@@ -88,7 +89,8 @@ func inspect(args []string) (config.Report, error) {
 			return config.Report{Errors: []string{err.Error()}}, nil
 		}
 		if ok {
-			return inspectResolved(args[1:], slices.DeleteFunc(os.Environ(), isSetting), variables)
+			env := append(slices.DeleteFunc(os.Environ(), isSetting), local.UnitEnvFor(args[0])...)
+			return inspectResolved(args[1:], env, variables)
 		}
 	}
 	return inspectResolved(append([]string{"--config-file", args[0]}, args[1:]...), os.Environ(), nil)
@@ -140,7 +142,7 @@ func outputFormat(args []string) (rest []string, asJSON bool, err error) {
 func checkConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
 	out := cmd.OutOrStdout()
 	warnings := 0
-	local, backups := r.Rehearse(func(s *config.Server) mistake.Found { return server.Options{Settings: s}.Check(cmd.Context()) })
+	problems, backups := r.Rehearse(func(s *config.Server) mistake.Found { return server.Options{Settings: s}.Check(cmd.Context()) })
 	failure := "a server would not start with this configuration"
 	if backups != "" {
 		if len(r.Errors) == 0 {
@@ -148,7 +150,7 @@ func checkConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
 		}
 		r.Errors = append(r.Errors, backups)
 	}
-	for _, text := range local {
+	for _, text := range problems {
 		r.Notes = append(r.Notes, config.Note{Level: slog.LevelWarn, Text: "on this machine: " + text})
 	}
 	if asJSON {
@@ -178,10 +180,10 @@ func checkConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
 	if len(r.Errors) > 0 {
 		return errors.New(failure)
 	}
-	if !asJSON && warnings == len(local) { // It may be meant for another machine.
+	if !asJSON && warnings == len(problems) { // It may be meant for another machine.
 		fmt.Fprintln(out, "The configuration is valid.")
 	}
-	if !asJSON && len(local) > 0 {
+	if !asJSON && len(problems) > 0 {
 		fmt.Fprintln(out, "But on this machine and as this user, a server would not start with it.")
 	}
 	return nil
