@@ -323,3 +323,23 @@ class Fork(unittest.TestCase):
         """
         self.run_program(source, green=True)
         self.expect("20 20 20")
+
+    @needs_gevent
+    def test_the_connections_of_native_threads_that_have_ended_are_closed(self):
+        source = """
+            import gc, gevent.threadpool, pathlib
+            def sockets():
+                gc.collect()
+                return sum(entry.is_socket() for entry in pathlib.Path("/proc/self/fd").iterdir())
+            others = sockets()
+            for _ in range(40):
+                pool = gevent.threadpool.ThreadPool(1)
+                pool.apply(client.get, [name])
+                pool.kill()
+            say(sockets() - others <= 16)
+            client.close()
+            say(sockets() - others)
+        """
+        self.run_program(source, green=True)
+        self.expect("True")
+        self.expect("0")

@@ -2,17 +2,21 @@ import os
 import selectors
 import ssl
 import threading
-from collections import defaultdict, deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http.client import HTTPConnection, HTTPSConnection
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from . import _green
 
 _IDLE_MAX = 16
 
-_Idle = deque[tuple[int, HTTPConnection]]  # with the ID of the process that used each one
+
+class _Idle(NamedTuple):
+    process: int  # the one that has used the connection
+    scope: int  # see _scope
+    connection: HTTPConnection
 
 
 class Connections:
@@ -24,47 +28,57 @@ class Connections:
             raise ValueError("the URL must begin with http:// or https://, as in http://127.0.0.1:23790")
         self._tls = (ssl_context or ssl.create_default_context()) if parts.scheme == "https" else None
         self._host, self._port = parts.hostname, parts.port or (443 if self._tls else 80)
-        self._idle: defaultdict[int, _Idle] = defaultdict(deque)  # by _scope()
+        self._idle: list[_Idle] = []  # the most recently used one is last
         self._closed = False
 
     @contextmanager
     def borrow(self, timeout: float) -> Iterator[HTTPConnection]:
         """Yield a connection for one request. It is reused unless the block raises an exception."""
-        idle = self._idle[_scope()]
-        connection = self._reuse(idle, timeout) or self._create(timeout)
+        scope = _scope()
+        connection = self._reuse(scope, timeout) or self._create(timeout)
         try:
             yield connection
         except BaseException:
             connection.close()
             raise
-        if self._closed or len(idle) >= _IDLE_MAX:
-            connection.close()
-        else:
-            idle.append((os.getpid(), connection))
+        self._idle.append(_Idle(os.getpid(), scope, connection))
+        self._trim(0 if self._closed else _IDLE_MAX)
 
     def close(self) -> None:
         """Close the idle connections, and each other one after its request."""
         self._closed = True
-        for idle in list(self._idle.values()):
-            with suppress(IndexError):
-                while True:
-                    idle.pop()[1].close()
+        self._trim(0)
+
+    def _trim(self, count: int) -> None:
+        """Close the oldest idle connections, whose threads may have ended, until count remain."""
+        with suppress(IndexError):
+            while len(self._idle) > count:
+                _discard(self._idle.pop(0).connection)
 
     def _create(self, timeout: float) -> HTTPConnection:
         if self._tls:
             return HTTPSConnection(self._host, self._port, timeout=timeout, context=self._tls)
         return HTTPConnection(self._host, self._port, timeout=timeout)
 
-    def _reuse(self, idle: _Idle, timeout: float) -> HTTPConnection | None:
-        while True:
+    def _reuse(self, scope: int, timeout: float) -> HTTPConnection | None:
+        for idle in self._idle[::-1]:
+            is_inherited = idle.process != os.getpid()  # after a fork, the parent still uses its connections
+            if idle.scope != scope and not is_inherited:
+                continue
             try:
-                process, connection = idle.pop()
-            except IndexError:
-                return None
-            if process == os.getpid() and _is_open(connection):  # after a fork, the parent still uses its connections
-                connection.sock.settimeout(timeout)
-                return connection
-            connection.close()
+                self._idle.remove(idle)
+            except ValueError:  # another thread has taken it
+                continue
+            if not is_inherited and _is_open(idle.connection):
+                idle.connection.sock.settimeout(timeout)
+                return idle.connection
+            _discard(idle.connection)
+        return None
+
+
+def _discard(idle: HTTPConnection) -> None:
+    with suppress(ValueError):  # gevent raises it if the socket's thread has ended; the garbage collector then closes the socket
+        idle.close()
 
 
 def _scope() -> int:
