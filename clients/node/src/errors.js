@@ -64,7 +64,7 @@ const afterAttempt = new WeakSet();
  * @param {KvorumError} error
  */
 function isUncertain(error) {
-  const { status } = error;
+  const { status = 0 } = error;
   const isRefusal = status === 507 || (status >= 400 && status < 500 && status !== 408 && status !== 499);
   return error instanceof UnavailableError || !isRefusal || afterAttempt.has(error);
 }
