@@ -155,16 +155,18 @@ CONF
 systemctl start kvorum-witness # returns when it votes
 etcdctl member list | grep witness
 [ "$(ps -o user= -p "$(systemctl show -P MainPID kvorum-witness)")" = etcd ]
-systemctl --quiet disable kvorum && systemctl --quiet enable kvorum-witness
+# systemd may lose track of a running unit if "disable" and "enable" remove and add its alias, so only the link is renamed.
+enabled=/etc/systemd/system/multi-user.target.wants
+mv $enabled/{kvorum,kvorum-witness}.service
 never grep 'belongs to a witness' <(kvorum config check /etc/etcd/etcd.conf)
-systemctl --quiet disable kvorum-witness && systemctl --quiet enable kvorum
+mv $enabled/{kvorum-witness,kvorum}.service
 until kvorum member remove witness; do sleep 1; done # it must have been connected for five seconds
 until never systemctl --quiet is-active kvorum-witness; do sleep 1; done
 cp /tmp/member.conf /etc/etcd/etcd.conf
 
 step "remove: the configuration remains"
 apt remove kvorum
-never pgrep kvorum
+never pgrep --list-full kvorum
 grep m1.etcd /etc/etcd/etcd.conf
 
 step "purge: only the data remain"
