@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/resolve"
@@ -139,11 +141,24 @@ func (p *process) own(f func()) {
 	pprof.Do(context.Background(), pprof.Labels(processLabel, p.label), func(context.Context) { f() })
 }
 
-// dial opens a connection, and attributes the calling goroutine to the process. A goroutine that a timer starts inherits no
-// label, so the goroutines that serve its connection would otherwise not be counted.
-func (p *process) dial(ctx context.Context, network, address string) (net.Conn, error) {
+// adopt attributes the calling goroutine to the process. A goroutine that a timer starts inherits no label, so the goroutines
+// that it starts for a connection or a shared watch stream would otherwise not be counted.
+func (p *process) adopt() {
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels(processLabel, p.label)))
+}
+
+func (p *process) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	p.adopt()
 	return p.sockets.Dial(ctx, network, address)
+}
+
+// adoptCallers is an option for a client that only the process uses.
+func (p *process) adoptCallers() grpc.DialOption {
+	return grpc.WithChainUnaryInterceptor(
+		func(ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
+			p.adopt()
+			return invoke(ctx, method, in, out, conn, o...)
+		})
 }
 
 // kill is SIGKILL. The goroutines of the process still have to return, but nobody hears from them again.
@@ -213,8 +228,8 @@ func (m *machine) live() *process {
 }
 
 // connect returns a client of the process.
-func (p *process) connect(user string) *client.Client {
-	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx), DialOptions: p.callFaultOptions()}
+func (p *process) connect(user string, options ...grpc.DialOption) *client.Client {
+	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx), DialOptions: append(options, p.callFaultOptions()...)}
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
 	}

@@ -49,7 +49,8 @@ func (p *program) succeed(activity string) { p.succeeded.Store(activity, time.No
 
 // runProgram runs a program until a part of it fails.
 func (w *world) runProgram(process *process) error {
-	p := &program{process: process, password: w.passwordOf(shopUser), client: process.connect(shopUser), alerts: make(chan time.Duration)}
+	p := &program{process: process, password: w.passwordOf(shopUser), alerts: make(chan time.Duration)}
+	p.client = process.connect(shopUser, process.adoptCallers())
 	defer p.client.Close()
 	defer p.panicIfDue()
 	process.program.Store(p)
