@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -263,10 +265,11 @@ func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
 			}
 		}
 	}
-	// The kill may interrupt the writing of a file of rows. Without the manifests, recover cannot tell that the file
-	// was never in use, and would rightly warn about it.
+	// The kill may interrupt a flush, which writes several files of rows and then the manifest. Once the table is damaged,
+	// recover cannot tell that these files were never in use, and would rightly warn about the rows that they lack.
 	const footerMagic = "\xf0\x9f\xaa\xb3\xf0\x9f\xaa\xb3"
 	remove(t, table(restored, "*.sst"), func(b []byte) bool { return !bytes.HasSuffix(b, []byte(footerMagic)) })
+	removeNewer(t, table(restored, "*.sst"), table(restored, "MANIFEST-*"))
 
 	every := func([]byte) bool { return true }
 	for name, c := range map[string]struct {
@@ -319,6 +322,28 @@ func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
 			t.Error(p.output)
 		}
 	})
+}
+
+// removeNewer removes the files of one pattern that were written after all files of another.
+func removeNewer(t *testing.T, pattern, than string) {
+	t.Helper()
+	modified := func(pattern string) map[string]time.Time {
+		names, _ := filepath.Glob(pattern)
+		times := map[string]time.Time{}
+		for _, name := range names {
+			info, err := os.Stat(name)
+			must(t, err)
+			times[name] = info.ModTime()
+		}
+		return times
+	}
+	limit := slices.MaxFunc(slices.Collect(maps.Values(modified(than))), time.Time.Compare)
+	for name, at := range modified(pattern) {
+		if at.After(limit) {
+			t.Logf("%s belongs to an interrupted flush", name)
+			must(t, os.Remove(name))
+		}
+	}
 }
 
 // Without evidence outside the log, these losses would look like writes that were never synced.
