@@ -66,7 +66,8 @@ func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) erro
 		uncertain = statusOf(fault.TimeoutConnectionLost)
 	}
 	var retry pause.Backoff
-	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, writeLimit); {
+	failed, delayMax := first.endpoint, firstRepetitionDelayMax(ctx)
+	for ; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, delayMax); delayMax = writeLimit {
 		next, ok := p.repetitionOf(ctx, r, lineageID, failed, failed)
 		if !ok {
 			break
@@ -83,6 +84,15 @@ func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) erro
 		}
 	}
 	return uncertain
+}
+
+// firstRepetitionDelayMax returns how long the budget may delay the first repetition of a write. That of an application is only charged,
+// since a caller waits for it: a member that stops in order ends all pending writes together, which are often more than the budget allows.
+func firstRepetitionDelayMax(ctx context.Context) time.Duration {
+	if isBackground(ctx) {
+		return writeLimit
+	}
+	return 0
 }
 
 // isOutcome reports whether the result of an attempt holds for all attempts with its ID.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -235,5 +236,54 @@ func TestSlowWrites_ReplaceProbesAndStillLeaveAFrozenMemberInASecond(t *testing.
 		if err := c.putOnce(); err != nil || time.Since(began) > 1400*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
+	})
+}
+
+func TestWrite_LeavesAStoppingMemberAtOnceUnlessItIsInTheBackground(t *testing.T) {
+	timeToLeave := func(mark func(context.Context) context.Context) (took time.Duration) {
+		simulate(t, 2, func(t *testing.T, c *cluster) {
+			for _, m := range c.members {
+				m.interval.Store(pace.IntervalMax.Milliseconds())
+			}
+			c.reportLineage()
+			c.members[0].refusal.Store(fault.Stopped)
+			began := time.Now()
+			var writes sync.WaitGroup
+			for range 40 {
+				writes.Go(func() {
+					if _, err := c.Do(mark(t.Context()), put); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			writes.Wait()
+			if took = time.Since(began); c.members[0].calls.Load() < 10 {
+				t.Errorf("only %d writes have reached the member that stops", c.members[0].calls.Load())
+			}
+		})
+		return took
+	}
+	if took := timeToLeave(context.WithoutCancel); took > promptBase {
+		t.Errorf("the writes of an application have taken %v", took)
+	}
+	if took := timeToLeave(Background); took < writeLimit/2 {
+		t.Errorf("background writes have taken only %v", took)
+	}
+}
+
+func TestWrite_WaitsForTheBudgetFromItsSecondRepetition(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.members[0].interval.Store(pace.IntervalMax.Milliseconds())
+		c.reportLineage()
+		c.members[0].refusal.Store(fault.Timeout)
+		var writes sync.WaitGroup
+		for range 20 {
+			writes.Go(func() { _ = c.putOnce() }) // it fails in the end
+		}
+		time.Sleep(writeLimit / 2)
+		if calls := c.members[0].calls.Load(); calls > 2*20 {
+			t.Errorf("20 writes have made %d attempts", calls)
+		}
+		writes.Wait()
 	})
 }
