@@ -126,7 +126,7 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 	if cfg.Context == nil {
 		cfg.Context = context.WithoutCancel(ctx) // selects the network; an interrupted command still cleans up
 	}
-	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), cluster.WithTimeout(a.CommandTimeout))
+	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), cluster.WithTimeout(a.CommandTimeout), cluster.AsCommand())
 	if s.Public, err = client.New(cfg); err != nil {
 		return nil, err
 	}

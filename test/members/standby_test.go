@@ -58,6 +58,22 @@ func TestCutover_EndsNoWorkerOrWaitingLock(t *testing.T) {
 	})
 }
 
+func TestCutover_HoldsTheWritesOfANewClientButNotOfACommand(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		source, standby := c.Members[0], c.StartStandby()
+		must(t, standby.Promote(false))
+		began := time.Now()
+		source.User().Exits(1, "follow promote", "put k command")
+		if took := time.Since(began); took > time.Second/2 {
+			t.Errorf("the command has failed after %v", took)
+		}
+
+		defer time.AfterFunc(time.Second, func() { source.RedirectTo(standby) }).Stop()
+		must(t, errorOf(source.User().Client().Put(within(t), "k", "program")))
+		standby.User().Exits(0, "program", "get k")
+	})
+}
+
 func TestStandby_ServesOnlyDiagnosticsBeforeItsFirstCopy(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{Members: 3}, func(t *testing.T, c *cluster.Cluster) {
 		ctx, first := within(t), c.AddStandby("s0")

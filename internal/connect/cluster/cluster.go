@@ -65,6 +65,11 @@ type timeoutOption struct {
 // WithTimeout returns a dial option that sets Conn.Timeout.
 func WithTimeout(d time.Duration) grpc.DialOption { return timeoutOption{timeout: d} }
 
+type commandOption struct{ grpc.EmptyDialOption }
+
+// AsCommand returns a dial option that sets failover.Options.Command.
+func AsCommand() grpc.DialOption { return commandOption{} }
+
 type connKey struct{}
 
 // Of returns the Conn that a client belongs to.
@@ -73,9 +78,13 @@ func Of(c *clientv3.Client) *Conn { return c.Ctx().Value(connKey{}).(*Conn) }
 // Open returns a Conn without waiting for a member. The caller must call Close.
 func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c := &Conn{Timeout: DefaultTimeout}
+	isCommand := false
 	for _, option := range cfg.DialOptions {
-		if o, ok := option.(timeoutOption); ok {
+		switch o := option.(type) {
+		case timeoutOption:
 			c.Timeout = o.timeout
+		case commandOption:
+			isCommand = true
 		}
 	}
 	var loginOptions []grpc.DialOption
@@ -86,7 +95,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
 	cfg.Context = context.WithValue(cmp.Or(cfg.Context, context.Background()), connKey{}, c)
 	c.dialer = resolve.NewDialer(cfg.Context)
-	c.pool = newPool(cfg, failover.Options{Dialer: c.dialer, LearnerWait: c.Timeout})
+	c.pool = newPool(cfg, failover.Options{Command: isCommand, Dialer: c.dialer, LearnerWait: c.Timeout})
 	cfg.DialOptions = slices.Concat(
 		fixedWindows,
 		[]grpc.DialOption{c.pool.WithDialer(grpcdial.Func(c.dialer))},

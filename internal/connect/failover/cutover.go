@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
-// In a cutover, the source rejects writes from the promotion until the operator has redirected its clients. A running program
+// In a cutover, the source rejects writes from the promotion until the operator has redirected its clients. A program
 // should only wait for that. But the same rejection may mean a wrong endpoint or real corruption, which the caller must learn. So
 // a pool repeats rejected requests only during the first seconds of such rejections, and a command reports them at once.
 
@@ -18,7 +18,7 @@ const cutoverWait = 10 * time.Second
 // OutlastCutover calls attempt, and repeats it while a source that was just superseded rejects it. It returns the last result.
 func (p *Pool) OutlastCutover(ctx context.Context, attempt func() error) error {
 	err := attempt()
-	if isSuperseded(err) && !isBackground(ctx) && ctx.Value(pinKey{}) == nil && time.Since(p.created) > commandTime {
+	if isSuperseded(err) && !isBackground(ctx) && ctx.Value(pinKey{}) == nil && !p.isNewCommand() {
 		waiting, cancel := context.WithTimeout(ctx, p.cutoverTimeLeft(ctx))
 		defer cancel()
 		for retry := new(pause.Backoff); isSuperseded(err) && retry.Wait(waiting); {
@@ -30,6 +30,8 @@ func (p *Pool) OutlastCutover(ctx context.Context, attempt func() error) error {
 	}
 	return err
 }
+
+func (p *Pool) isNewCommand() bool { return p.options.Command && time.Since(p.created) <= commandTime }
 
 func isSuperseded(err error) bool { return err != nil && isFault(err, fault.Corrupt) }
 

@@ -11,7 +11,7 @@ import (
 
 func TestOutlastCutover_WaitsOnlyWhileACutoverIsLikely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPool(Options{}, "source")
+		p := NewPool(Options{Command: true}, "source")
 		defer p.Close()
 		// expect makes a call that is rejected for a time.
 		expect := func(ctx context.Context, what string, rejected, want time.Duration) {

@@ -18,8 +18,11 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-// Options configures a Pool. The zero value suits a command.
+// Options configures a Pool. The zero value suits a program.
 type Options struct {
+	// Command reports the rejection of a superseded source at once, unless the command has been running for a while.
+	Command bool
+
 	// Proxy distributes HTTP requests over the endpoints; otherwise they stay with one, beginning with the first. It also
 	// asks the last candidate for a gRPC call not to hand it back, since the proxy's client may not retry.
 	Proxy bool
