@@ -10,7 +10,7 @@ import (
 
 // In a cutover, the source rejects writes from the promotion until the operator has redirected its clients. A program
 // should only wait for that. But the same rejection may mean a wrong endpoint or real corruption, which the caller must learn. So
-// a pool repeats rejected requests only during the first seconds of such rejections, and a command reports them at once.
+// a pool repeats rejected requests only during the first seconds of such rejections, and a command that has just started reports them at once.
 
 // cutoverWait is that time. A client that is redirected later has lost its locks, if they have the default TTL.
 const cutoverWait = 10 * time.Second

@@ -86,7 +86,7 @@ func SpaceBackoff() pause.Backoff {
 
 // Misdirected reports whether a request was rejected, without being executed, by a server that the client should not be using: a
 // learner, a superseded source, or a standby before its promotion. Clients meet those briefly during a restore or cutover, so
-// these errors are Transient. A single operation reports them at once, since the endpoint may simply be wrong.
+// these errors are Transient. A single operation reports them, since the endpoint may simply be wrong; but see Pool.OutlastCutover.
 func Misdirected(err error) bool {
 	// A superseded source has the error of a corrupt cluster, because it may be etcd. Real corruption also ends with a repair.
 	return isFault(err, fault.LearnerUnsupported, fault.Corrupt) || strings.HasPrefix(status.Convert(err).Message(), standbyRefusal)

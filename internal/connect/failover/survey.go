@@ -55,7 +55,8 @@ func (o *ownCluster) adopt(l lineage.Choice) {
 	}
 }
 
-// commandTime is the age up to which a pool with one endpoint sends no request only to learn the lineage.
+// commandTime is how long most commands run. Up to that age, a pool with one endpoint sends no request only to learn the lineage,
+// and a command does not wait for a cutover.
 const commandTime = time.Second
 
 // awaitCluster precedes a request. It returns an error for a write while the endpoints disagree. Reads continue, because

@@ -86,8 +86,8 @@ func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) erro
 	return uncertain
 }
 
-// firstRepetitionDelayMax returns how long the budget may delay the first repetition of a write. That of an application is only charged,
-// since a caller waits for it: a member that stops in order ends all pending writes together, which are often more than the budget allows.
+// firstRepetitionDelayMax returns how long the budget may delay the first repetition of a write. An application's is charged but not
+// delayed, because a caller waits for it. The orderly stop of a member ends all pending writes at once, often more than the budget allows.
 func firstRepetitionDelayMax(ctx context.Context) time.Duration {
 	if isBackground(ctx) {
 		return writeLimit
