@@ -257,7 +257,8 @@ func TestWrite_LeavesAStoppingMemberAtOnceUnlessItIsInTheBackground(t *testing.T
 				})
 			}
 			writes.Wait()
-			if took = time.Since(began); c.members[0].calls.Load() < 10 {
+			took = time.Since(began)
+			if c.members[0].calls.Load() < 10 {
 				t.Errorf("only %d writes have reached the member that stops", c.members[0].calls.Load())
 			}
 		})
