@@ -218,14 +218,15 @@ func (p *Participant) releaseSlot(next func()) {
 
 func isDenial(err error) bool { return coord.Is(err, rpctypes.ErrPermissionDenied) }
 
-// set stores a state unless a newer one is known, and returns the latest. After a reset, revisions are not comparable.
+// set stores a state unless a newer one is known, and returns the latest. Only a reset replaces the state of another lineage,
+// whose revisions are not comparable.
 func (p *Participant) set(s state, reset, denied bool) state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if reset || s.revision >= p.mu.state.revision {
+	if reset || (s.revision >= p.mu.state.revision && !s.lineageID.Differs(p.mu.state.lineageID)) {
 		s.listing = p.mu.state.listing
 		if !reset {
-			s.lineageID = p.mu.state.lineageID
+			s.lineageID = cmp.Or(p.mu.state.lineageID, s.lineageID)
 		}
 		if r := s.rollout; r != nil && s.selects(p.machine) { // a later stage may name it only in a list
 			s.listing = listing{r.ID, r.Stage, true}
@@ -234,6 +235,12 @@ func (p *Participant) set(s state, reset, denied bool) state {
 		p.mu.advanced.Broadcast()
 	}
 	return p.mu.state
+}
+
+// forgetState makes the next Select read the state.
+func (p *Participant) forgetState() {
+	_, denied := p.get()
+	p.set(state{}, true, denied)
 }
 
 // setListing records the result of readListing, and returns the latest state.
@@ -335,6 +342,9 @@ func (p *Participant) Select(ctx context.Context, lineageID lineage.ID, changed,
 		var err error
 		if s, err = folder.readStateAt(ctx, max(changed, asOf)); err != nil && !isDenial(err) {
 			return Selection{}, err
+		}
+		if err == nil {
+			s.lineageID = lineageID // the store may be lost before Watch has read the state
 		}
 		s.listing = p.set(s, isDenial(err), isDenial(err)).listing
 	}

@@ -3,6 +3,7 @@ package release
 import (
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -20,4 +21,45 @@ func TestSelect_RejectsTheStateOfAnotherStore(t *testing.T) {
 		_, err := p.Select(t.Context(), lineage.ID{2}, 100, 100)
 		must(t, err)
 	})
+}
+
+// A new process reads the state itself until its watch has begun. If the store is lost before that, the release in that state must
+// not make stray keys of the next store pass for the folder.
+func TestSelect_KeepsTheLineageOfAStateThatItHasRead(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		p, revision := f.Participant("m"), f.revision(t)
+		s, err := p.Select(t.Context(), lineage.ID{1}, revision, revision)
+		must(t, err)
+		equal(t, s.hasRelease(), true)
+		_, err = p.Select(t.Context(), lineage.ID{2}, revision, revision)
+		equal(t, err, ErrStale)
+
+		p.set(state{revision: 1, lineageID: lineage.ID{2}}, true, false)
+		late := p.set(state{revision: revision, lineageID: lineage.ID{1}}, false, false)
+		equal(t, late.revision, 1)
+	})
+}
+
+func TestSelectRelease_ReadsTheStateAgainIfAStoreWithoutALineageWasReplaced(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		empty := f.revision(t)
+		f.publish("a=1")
+		released, err := f.readStateAt(t.Context(), f.revision(t))
+		must(t, err)
+		released.headRevision = empty // the new store has passed that revision
+		for _, replaced := range []bool{false, true} {
+			target := &Target{Prefixes: []string{f.Prefix}, participant: f.Participant("m")}
+			target.participant.set(released, true, false)
+			s := &Snapshot{replaced: replaced, changed: empty, asOf: empty}
+			equal(t, target.selectRelease(t.Context(), s), true)
+			equal(t, s.hasRelease(), !replaced)
+		}
+	})
+}
+
+func (f fixture) revision(t *testing.T) int64 {
+	r, err := f.Store.KV.Range(t.Context(), kv.Prefix(f.Prefix))
+	must(t, err)
+	return r.Header.Revision
 }
