@@ -237,10 +237,12 @@ func (p *Participant) set(s state, reset, denied bool) state {
 	return p.mu.state
 }
 
-// forgetState makes the next Select read the state.
-func (p *Participant) forgetState() {
-	_, denied := p.get()
-	p.set(state{}, true, denied)
+// noteReplacement records that the copy now comes from another store. If either store has no lineage, like etcd, Select could not
+// tell to which one the known state belongs, so it has to read the state again.
+func (p *Participant) noteReplacement(next lineage.ID) {
+	if s, denied := p.get(); s.lineageID.IsZero() || next.IsZero() {
+		p.set(state{}, true, denied)
+	}
 }
 
 // setListing records the result of readListing, and returns the latest state.

@@ -48,13 +48,19 @@ func TestSelectRelease_ReadsTheStateAgainIfAStoreWithoutALineageWasReplaced(t *t
 		released, err := f.readStateAt(t.Context(), f.revision(t))
 		must(t, err)
 		released.headRevision = empty // the new store has passed that revision
-		for _, replaced := range []bool{false, true} {
+		hasRelease := func(former, next lineage.ID, replaced bool) bool {
 			target := &Target{Prefixes: []string{f.Prefix}, participant: f.Participant("m")}
+			released.lineageID = former
 			target.participant.set(released, true, false)
-			s := &Snapshot{replaced: replaced, changed: empty, asOf: empty}
+			s := &Snapshot{Lineage: next, replaced: replaced, changed: empty, asOf: empty}
 			equal(t, target.selectRelease(t.Context(), s), true)
-			equal(t, s.hasRelease(), !replaced)
+			return s.hasRelease()
 		}
+		none, some := lineage.ID{}, lineage.ID{1}
+		equal(t, hasRelease(none, none, false), true)
+		equal(t, hasRelease(none, none, true), false)
+		equal(t, hasRelease(none, some, true), false)
+		equal(t, hasRelease(some, none, true), false)
 	})
 }
 

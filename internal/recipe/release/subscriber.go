@@ -255,8 +255,8 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 	if t.participant == nil {
 		return true
 	}
-	if s.replaced && s.Lineage.IsZero() { // as at etcd, where Select cannot tell that its state is that of the former store
-		t.participant.forgetState()
+	if s.replaced {
+		t.participant.noteReplacement(s.Lineage)
 	}
 	var err error
 	s.Selection, err = t.participant.Select(ctx, s.Lineage, s.changed, s.asOf)
