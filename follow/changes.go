@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/backup"
@@ -81,26 +82,47 @@ var errWatchEnded = errors.New("the watch has ended")
 // passes them on one by one, and a command for each would be slow.
 const responsesMax = 1000
 
+// rewatchInterval is the pause before a watch that a member without a leader has ended is repeated.
+const rewatchInterval = 100 * time.Millisecond
+
 // watch receives the changes of keys after a revision.
-func (f *Follower) watch(ctx context.Context, src *source, after state.Revision, to chan<- clientv3.WatchResponse) error {
+//
+// If a member of the source has no leader, the watch is repeated with the same client, which takes its endpoints in turn. A new
+// session would repeat its first calls, and could therefore reach the same member each time. If no member has a leader, poll fails.
+func (f *Follower) watch(ctx context.Context, src *source, after state.Revision, to chan<- clientv3.WatchResponse) (err error) {
+	for {
+		after, err = f.watchOnce(ctx, src, after, to)
+		if !errors.Is(err, rpctypes.ErrNoLeader) || !pause.For(ctx, rewatchInterval) {
+			return err
+		}
+	}
+}
+
+// watchOnce is one attempt of watch. It returns the last revision that it has passed on, or after.
+func (f *Follower) watchOnce(ctx context.Context, src *source, after state.Revision, to chan<- clientv3.WatchResponse) (state.Revision, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	// A member of the source without a leader would send nothing, and no error either.
 	for r := range src.client.Watch(clientv3.WithRequireLeader(ctx), anyKey, clientv3.WithFromKey(), clientv3.WithRev(int64(after+1))) {
 		if r.CompactRevision != 0 {
-			return errCompacted
+			return after, errCompacted
 		}
 		if err := r.Err(); err != nil {
-			return fmt.Errorf("watch: %w", err)
+			return after, fmt.Errorf("watch: %w", err)
 		}
 		if id := r.Header.ClusterId; id != f.member.View().Follow().Cluster {
-			return otherCluster(id)
+			return after, otherCluster(id)
 		}
 		select {
 		case to <- r:
 		case <-ctx.Done():
-			return ctx.Err()
+			return after, ctx.Err()
+		}
+		if n := len(r.Events); n > 0 {
+			after = state.Revision(r.Events[n-1].Kv.ModRevision)
 		}
 	}
-	return errWatchEnded
+	return after, errWatchEnded
 }
 
 // applyChanges proposes the changes of keys. All that arrive during a proposal are in the next one.

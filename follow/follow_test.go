@@ -1,6 +1,7 @@
 package follow_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -193,6 +194,39 @@ func TestFollow_SurvivesMembers(t *testing.T) {
 		source.Restart(killed)
 	}
 	awaitEqual(t, source.Server(source.Leader()).Client(), follower.Client())
+}
+
+// TestFollow_LeavesMemberWithoutLeader cuts off each member of the source in turn, and so also the one that serves the watch.
+func TestFollow_LeavesMemberWithoutLeader(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	source := kvorumtest.Start(t, 3)
+	to := start(t, 1, source).Client()
+	change(t, source.Client(), 0)
+	awaitEqual(t, source.Client(), to)
+	for cutOff := range 3 {
+		source.Partition(cutOff)
+		from := source.Server((cutOff + 1) % 3).Client()
+		var last int64
+		wait.For(t, "a write to the majority", func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			r, err := from.Put(ctx, "cut off", fmt.Sprint(cutOff))
+			if err == nil {
+				last = r.Header.Revision
+			}
+			return err == nil
+		})
+		wait.For(t, "that write at the follower", func() bool {
+			s := status(t, to)
+			if strings.HasPrefix(s.Error, "watch:") {
+				t.Fatalf("with member %d cut off, the follower has stopped: %s", cutOff, s.Error)
+			}
+			return s.Revision >= last
+		})
+	}
+	source.Heal()
+	awaitEqual(t, source.Client(), to)
 }
 
 // TestFollow_SurvivesKillsDuringCopies kills the follower again and again while it copies what has

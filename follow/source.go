@@ -15,10 +15,12 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -34,6 +36,9 @@ func (f *Follower) connect(ctx context.Context, c clientv3.Config) (*source, err
 	c.DialOptions = append([]grpc.DialOption{
 		grpc.WithContextDialer(grpcdial.Func(f.dialer.Load())), grpc.WithChainStreamInterceptor(overlapWatches),
 	}, c.DialOptions...)
+	if len(c.Endpoints) > 1 {
+		c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(requestHandBack))
+	}
 	c.DialTimeout = requestTimeout
 	c.DialKeepAliveTime, c.DialKeepAliveTimeout = 10*time.Second, requestTimeout // without it, a lost machine is noticed after minutes
 	client, err := f.o.NewClient(c)
@@ -41,6 +46,12 @@ func (f *Follower) connect(ctx context.Context, c clientv3.Config) (*source, err
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	return &source{client}, nil
+}
+
+// requestHandBack announces that the client has other endpoints. Otherwise a member of the source that is cut off may hold a call
+// for most of requestTimeout, in case it is the only one. etcd ignores the header.
+func requestHandBack(ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
+	return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "true"), method, in, out, conn, o...)
 }
 
 func (s *source) close() { s.client.Close() }

@@ -25,7 +25,7 @@ const (
 // gains no more by it than by a second connection.
 const Urgent = "kvorum-urgent"
 
-// HandBack is a header field by which a proxy says whether it retries a call on another member if this one does not
+// HandBack is a header field by which a client says whether it retries a call on another member if this one does not
 // execute it: "true" or "false". Only the last value is used.
 const HandBack = "kvorum-hand-back"
 
