@@ -53,7 +53,7 @@ func runRenewers(w *world, name string, _ time.Duration) {
 		r := renewers{process: p, began: w.now(), era: w.era.Load(), generation: w.history.latest()}
 		ctx, cancel := context.WithTimeout(p.ctx, recoveryTime/2)
 		defer cancel()
-		if r.client, err = p.connectPlain(ctx, rootUser, w.memberURLs(clientPort)); err != nil {
+		if r.client, err = p.connectPlain(ctx, rootUser, w.remainingURLs()); err != nil {
 			return err
 		}
 		defer r.client.Close()
@@ -66,6 +66,17 @@ func runRenewers(w *world, name string, _ time.Duration) {
 		}
 		return nil
 	})
+}
+
+// remainingURLs returns the client URLs of the members that are not broken for good. A member that is cut off holds each attempt of
+// a renewal for up to an election timeout, which is more than these programs leave of their TTL.
+func (w *world) remainingURLs() (urls []string) {
+	for _, name := range memberNames {
+		if m := w.machines[name]; !m.lost.Load() {
+			urls = append(urls, m.url(clientPort))
+		}
+	}
+	return urls
 }
 
 // live runs one program. After an error, the time of its last renewal is unknown, so it checks no more.
