@@ -68,8 +68,8 @@ func runRenewers(w *world, name string, _ time.Duration) {
 	})
 }
 
-// remainingURLs returns the client URLs of the members that are not broken for good. A member that is cut off holds each attempt of
-// a renewal for up to an election timeout, which is more than these programs leave of their TTL.
+// remainingURLs returns the client URLs of the members that are not broken for good. etcd's client keeps returning to a member that
+// is cut off, which holds each renewal or login for longer than these programs leave of their TTL.
 func (w *world) remainingURLs() (urls []string) {
 	for _, name := range memberNames {
 		if m := w.machines[name]; !m.lost.Load() {
