@@ -133,6 +133,14 @@ func ruleOf(method string, request any) rule {
 	return rules[method]
 }
 
+// changesNothing reports whether a request is a transaction that only reads, at any depth. Members execute a nested one like a
+// write, so ruleOf does not count it as a read.
+func changesNothing(request any) bool {
+	mayWrite := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil && !changesNothing(op.GetRequestTxn()) }
+	txn, _ := request.(*pb.TxnRequest)
+	return txn != nil && !slices.ContainsFunc(txn.Success, mayWrite) && !slices.ContainsFunc(txn.Failure, mayWrite)
+}
+
 func listsAlarms(request any) bool {
 	r, ok := request.(*pb.AlarmRequest)
 	return ok && r.Action == pb.AlarmRequest_GET

@@ -76,6 +76,9 @@ func (p *Pool) writeOnce(ctx context.Context, lineageID uint64, r *request) erro
 		if isOutcome(err) {
 			return err
 		}
+		if !Transient(err) && changesNothing(r.in) {
+			return err // the outcome of the other attempts does not matter
+		}
 		if !Transient(err) || isFault(err, fault.AttemptTooOld) {
 			break
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvorum/kvorum/fault"
@@ -115,6 +116,29 @@ func TestWrite_StaysUncertainUnlessItsOutcomeIsKnown(t *testing.T) {
 			c.members[1].refusal.Store(second)
 			if err := c.putOnce(); !errors.Is(err, want) {
 				t.Errorf("after %q: %v, want %v", second, err, want)
+			}
+		})
+	}
+}
+
+func TestWrite_ReportsTheRejectionOfNestedReads(t *testing.T) {
+	nested := func(op clientv3.Op) clientv3.Op {
+		return clientv3.OpTxn(nil, []clientv3.Op{get}, []clientv3.Op{clientv3.OpTxn(nil, nil, []clientv3.Op{op})})
+	}
+	for _, tc := range []struct {
+		name string
+		op   clientv3.Op
+		want error
+	}{
+		{"get", nested(get), rpctypes.ErrPermissionDenied},
+		{"put", nested(put), rpctypes.ErrTimeout},
+	} {
+		simulate(t, 2, func(t *testing.T, c *cluster) {
+			c.reportLineage()
+			c.members[0].refusal.Store(fault.Timeout)
+			c.members[1].refusal.Store(fault.PermissionRefused)
+			if _, err := c.Do(t.Context(), tc.op); !errors.Is(err, tc.want) {
+				t.Errorf("with a nested %s: %v, want %v", tc.name, err, tc.want)
 			}
 		})
 	}
