@@ -45,6 +45,7 @@ type applied struct {
 
 	flushBytes   int64        // bytes of unflushed commands that trigger a flush
 	flushEntries state.Index  // number of unflushed entries that triggers a flush
+	applying     atomic.Int64 // bytes of the commands that are being applied
 	unflushed    atomic.Int64 // bytes of commands that are not durable
 	flushing     atomic.Int64 // the bytes that the current flush has taken from unflushed
 
@@ -73,6 +74,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 			}
 		}
 	}
+	a.applying.Store(size)
 	before := a.machine.View()
 	outcomes, err := a.machine.Apply(a.entries)
 	if err != nil {
@@ -97,6 +99,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	if a.unflushed.Add(size) >= a.flushBytes || index-durable >= a.flushEntries {
 		a.requestFlush()
 	}
+	a.applying.Store(0)
 	if a.logGrowth += size; a.logGrowth >= logDropBytes {
 		a.logGrowth = 0
 		wake.Up(a.logGrew)

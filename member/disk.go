@@ -44,11 +44,6 @@ type disks struct {
 
 	// The results of the last measurement.
 	full, critical atomic.Bool
-	measured       atomic.Int64 // room in bytes
-
-	// Disk bytes taken by entries received and applied since the last measurement. A follower counts each entry in
-	// both.
-	receivedSince, appliedSince atomic.Int64
 
 	backlog backlog
 	needed  atomic.Int64 // the room at which a suspended member resumes; 0: it is not suspended
@@ -75,7 +70,7 @@ func (d *disks) Run(ctx context.Context) {
 func (d *disks) observe(writing bool) {
 	wasFull := d.full.Load()
 	free := d.measure()
-	room, full := d.measured.Load(), d.full.Load()
+	room, full := d.measured(), d.full.Load()
 
 	// Keep the reserve file for the next start, since this member's own writes always leave floorBytes free. Delete it
 	// only if another program has used that space, and recreate it once the disk is no longer full.
@@ -83,7 +78,7 @@ func (d *disks) observe(writing bool) {
 	if (floorTaken || recovered) && d.adjustReserve != nil {
 		d.adjustReserve()
 		d.measure()
-		room = d.measured.Load()
+		room = d.measured()
 	}
 	if room > 0 && d.applied.unflushed.Load() > room/4 {
 		d.applied.requestFlush() // The space that these entries take is known only after a flush.
@@ -109,15 +104,23 @@ func (d *disks) observe(writing bool) {
 
 // measure updates the results of the last measurement, and returns the free space on the disk of the table.
 func (d *disks) measure() (free int64) {
-	d.receivedSince.Store(0)
-	d.appliedSince.Store(0)
-	unapplied := d.backlog.after(uint64(d.view().Index))
-	owed := unapplied
-	if !d.witness {
-		owed += unapplied + d.applied.unflushed.Load() + d.applied.flushing.Load()
-	}
-	d.budget.owed.Store(owed)
+	d.budget.ledger.update(func() (room, owed int64) {
+		// Load the sizes in the order in which an entry passes through them, so that none is missed.
+		unapplied := d.backlog.after(uint64(d.view().Index))
+		owed = unapplied
+		if !d.witness {
+			owed += unapplied + d.applied.applying.Load() + d.applied.unflushed.Load() + d.applied.flushing.Load()
+		}
+		table := d.budget.usage(d.budget.dir)
+		free = table.free
+		return d.assess(table, owed, d.budget.usage(d.logDir), unapplied), owed
+	})
+	return free
+}
 
+// assess returns the room, given the usage of each disk and what entries will still take of it. It records whether a
+// disk is full or critical.
+func (d *disks) assess(table diskUsage, tableOwed int64, log diskUsage, logOwed int64) (room int64) {
 	room, full, critical := int64(unlimitedBytes), false, false
 	include := func(disk diskUsage, owed int64) {
 		room = min(room, disk.free-owed)
@@ -127,19 +130,18 @@ func (d *disks) measure() (free int64) {
 		}
 		full = full || disk.free < disk.fullBelow
 	}
-	table := d.budget.usage(d.budget.dir)
-	include(table, owed)
-	include(d.budget.usage(d.logDir), unapplied)
-	d.measured.Store(room)
+	include(table, tableOwed)
+	include(log, logOwed)
 	d.full.Store(full || critical)
 	d.critical.Store(critical)
-	return table.free
+	return room
 }
 
+// measured returns the room without the entries since the last measurement.
+func (d *disks) measured() int64 { return d.budget.ledger.measured.Load() }
+
 // room estimates the current room. It does not block.
-func (d *disks) room() int64 {
-	return d.measured.Load() - max(d.receivedSince.Load(), d.appliedSince.Load())
-}
+func (d *disks) room() int64 { return d.budget.ledger.room() }
 
 // writableBytes returns how much data clients may add through this member. A member of a cluster suspends itself
 // before that is exhausted.
@@ -153,10 +155,10 @@ func (d *disks) writableBytes() int64 {
 }
 
 // countApplied accounts for applied commands.
-func (d *disks) countApplied(bytes int64) { d.count(&d.appliedSince, bytes) }
+func (d *disks) countApplied(bytes int64) { d.count(&d.budget.ledger.appliedSince, bytes) }
 
 func (d *disks) count(since *atomic.Int64, bytes int64) {
-	if since.Add(entryCopies*bytes) > max(d.measured.Load(), floorBytes)/measurePart {
+	if since.Add(entryCopies*bytes) > max(d.measured(), floorBytes)/measurePart {
 		wake.Up(d.due)
 	}
 }
@@ -181,7 +183,7 @@ func (d *disks) admit(m *raftpb.Message) bool {
 	if appends {
 		d.backlog.add(m.GetIndex()+1, m.GetIndex()+uint64(len(m.Entries)), bytes, d.replica.LastIndex)
 	}
-	d.count(&d.receivedSince, bytes)
+	d.count(&d.budget.ledger.receivedSince, bytes)
 	return true
 }
 
@@ -205,7 +207,7 @@ func (d *disks) suspend(needed int64) {
 // missingBytes returns how much space must be freed for a suspended member, or 0 if it is not suspended.
 func (d *disks) missingBytes() int64 {
 	if needed := d.needed.Load(); needed > 0 {
-		return max(needed-d.measured.Load(), 1)
+		return max(needed-d.measured(), 1)
 	}
 	return 0
 }

@@ -3,7 +3,6 @@ package member
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -37,8 +36,7 @@ type diskBudget struct {
 	fs  vfs.FS
 	dir string // The directory of the table.
 
-	// owed is the space that the entries which this member has accepted will still take.
-	owed atomic.Int64
+	ledger roomLedger
 }
 
 // diskUsage is a measurement of one file system.
@@ -57,7 +55,8 @@ func (b *diskBudget) usage(dir string) diskUsage {
 
 // spare returns the space that temporary work may use. It may be negative.
 func (b *diskBudget) spare() int64 {
-	return b.usage(b.dir).free - b.owed.Load() - floorBytes - entryMarginBytes
+	pending := b.ledger.pending() // first, because a flush moves bytes from here to the used space
+	return b.usage(b.dir).free - pending - floorBytes - entryMarginBytes
 }
 
 // claim returns an error that wraps state.ErrNoRoom unless there is spare space for bytes more. It reserves nothing.
@@ -73,13 +72,17 @@ func (b *diskBudget) claim(bytes int64) error {
 }
 
 // await is claim for a compaction. It waits briefly, because the storage engine deletes the input of the previous
-// compaction in the background, and because it may retry a failed compaction without a pause.
+// compaction in the background, and because it may retry a failed compaction without a pause. It takes the bytes
+// from the room that is left for entries.
 func (b *diskBudget) await(bytes int64) (err error) {
 	const interval, timeout = 50 * time.Millisecond, 500 * time.Millisecond
 	pause.Until(context.Background(), interval, timeout, func() bool {
 		err = b.claim(bytes)
 		return err == nil
 	})
+	if err == nil {
+		b.ledger.limit(b.usage(b.dir).free - bytes)
+	}
 	return err
 }
 
