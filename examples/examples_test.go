@@ -169,6 +169,9 @@ func TestBalancer(t *testing.T) {
 	b.prints("alive: a")
 	second := run(t, s, "balancer", "-node", "b")
 	b.prints("alive: a b")
+	// The balancer may see a node before that has its response, and an interrupt would then cancel the request.
+	first.prints("a is in the table")
+	second.prints("b is in the table")
 	ask("two")
 	ask("three")
 	b.prints("two goes to a", "three goes to b")
