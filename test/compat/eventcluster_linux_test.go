@@ -146,26 +146,28 @@ const (
 type event struct {
 	name   string
 	strike func(*eventCluster, *eventMember)
+
+	isolates bool // it leaves the member without a leader, even if that is a follower
 }
 
 var (
-	restartEvent = event{"restart", func(c *eventCluster, m *eventMember) {
+	restartEvent = event{name: "restart", strike: func(c *eventCluster, m *eventMember) {
 		m.process.Stop()
 		c.launch(m)
 	}}
-	removalEvent = event{"removal", (*eventCluster).replace}
-	killEvent    = event{"kill", func(c *eventCluster, m *eventMember) {
+	removalEvent = event{name: "removal", strike: (*eventCluster).replace}
+	killEvent    = event{name: "kill", strike: func(c *eventCluster, m *eventMember) {
 		m.process.Kill()
 		time.Sleep(faultTime)
 		c.launch(m)
 	}}
-	freezeEvent = event{"freeze", func(_ *eventCluster, m *eventMember) {
+	freezeEvent = event{name: "freeze", strike: func(_ *eventCluster, m *eventMember) {
 		m.process.Signal(syscall.SIGSTOP)
 		time.Sleep(faultTime)
 		m.process.Signal(syscall.SIGCONT)
 	}}
-	cutEvent    = event{"cut", (*eventCluster).cutOff}
-	quorumEvent = event{"lost quorum", func(c *eventCluster, survivor *eventMember) {
+	cutEvent    = event{name: "cut", isolates: true, strike: (*eventCluster).cutOff}
+	quorumEvent = event{name: "lost quorum", isolates: true, strike: func(c *eventCluster, survivor *eventMember) {
 		for _, m := range harness.Others(c.members, survivor) {
 			m.process.Kill()
 		}

@@ -42,7 +42,19 @@ type foreignProgram struct {
 	start func(*eventCluster) []use
 
 	atEtcd string // the program to compare with, if etcd 3.7 cannot serve this one
+
+	// memory is the time for which a failure changes how the program treats the next one.
+	memory time.Duration
 }
+
+const (
+	// Node's client avoids a member for five seconds after its failures.
+	nodeMemory = 6 * time.Second
+
+	// kube-apiserver hides the error "no leader" from its watchers for 30 s from the first occurrence. A later one ends their watches,
+	// unless a minute has passed without any. Whether a strike raises that error depends on which member serves its own watch.
+	apiServerMemory = time.Minute
+)
 
 const debianEtcdctl = "/usr/bin/etcdctl"
 
@@ -58,10 +70,10 @@ var foreignPrograms = []foreignProgram{
 	{name: "etcdctl lock", needs: needsEtcdctl, start: useEtcdctl(holdWith("lock"))},
 	{name: "etcdctl elect", needs: needsEtcdctl, start: useEtcdctl(holdWith("elect", "proposal"))},
 	{name: "Go client", start: useGoClient},
-	{name: "Node etcd3", needs: [][]string{{"npm", "--version"}}, start: useNode},
+	{name: "Node etcd3", needs: [][]string{{"npm", "--version"}}, start: useNode, memory: nodeMemory},
 	{name: "Python etcd3gw", needs: [][]string{{python, "-c", "import etcd3gw"}}, start: useGateway},
 	{name: "CoreDNS", needs: [][]string{{"coredns", "-version"}}, start: useCoreDNS},
-	{name: "kube-apiserver", needs: [][]string{{"kube-apiserver", "--version"}}, start: useAPIServer},
+	{name: "kube-apiserver", needs: [][]string{{"kube-apiserver", "--version"}}, start: useAPIServer, memory: apiServerMemory},
 }
 
 func (p foreignProgram) counterpart() string { return cmp.Or(p.atEtcd, p.name) }

@@ -134,7 +134,9 @@ func runEvents(c *eventCluster, programs []foreignProgram, events []event) lossT
 	for _, m := range c.members {
 		u.running.Go(func() { m.tick(u.ctx) })
 	}
+	var memory time.Duration
 	for _, p := range programs {
+		memory = max(memory, p.memory)
 		for _, use := range p.start(c) {
 			u.copies = append(u.copies, &programCopy{program: p.name, use: use})
 		}
@@ -149,9 +151,11 @@ func runEvents(c *eventCluster, programs []foreignProgram, events []event) lossT
 
 	table := lossTable{}
 	for _, e := range events {
-		// Node's client avoids a member for five seconds after its failures, which must not count for the next event.
-		time.Sleep(testenv.ByTier(0, 0, 6*time.Second))
 		for pending := slices.Clone(c.members); len(pending) > 0; {
+			// A strike must not be charged for an earlier event, nor for an earlier strike that has left a member without a leader.
+			if len(pending) == len(c.members) || e.isolates {
+				time.Sleep(memory)
+			}
 			role := "a follower"
 			if len(pending) == 1 {
 				role = "the leader"
