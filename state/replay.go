@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -26,6 +27,9 @@ type replay struct {
 	before, after Revision // the revisions before and after the command
 	written       []Span   // what the operations so far have changed
 	remaining     []Span   // what the remaining operations of a transaction may change
+
+	puts    []*pb.PutRequest // among the operations so far
+	changes int32            // how many keys those operations have put and deleted
 }
 
 // replays has a function for each kind of command that may have an ID.
@@ -92,12 +96,38 @@ func (r *replay) read(q *pb.RangeRequest) (*pb.RangeResponse, error) {
 	case !slices.ContainsFunc(r.remaining, overlaps):
 		q.Revision = int64(r.after)
 	default:
-		return nil, fault.ResponseGone // the history has no state between two changes of one revision
+		return r.readMidway(q)
 	}
 	if r.access.Read(q.Key, q.RangeEnd) != nil || !r.budget.read(q, r.keys) {
 		return nil, fault.ResponseGone
 	}
 	answer, err := r.keys.Range(q, nil)
+	response := Decode(answer)
+	response.Header = r.header()
+	return response, err
+}
+
+// readMidway is read for a range that the transaction changes both before and after the current operation.
+func (r *replay) readMidway(q *pb.RangeRequest) (*pb.RangeResponse, error) {
+	whole := &pb.RangeRequest{
+		Key: q.Key, RangeEnd: q.RangeEnd, Revision: int64(r.before), KeysOnly: q.KeysOnly || q.CountOnly, SortTarget: q.SortTarget,
+	}
+	if r.access.Read(q.Key, q.RangeEnd) != nil || !r.budget.read(whole, r.keys) {
+		return nil, fault.ResponseGone
+	}
+	var keys [][]byte
+	for _, put := range r.puts {
+		if (Span{Key: q.Key, End: q.RangeEnd}).Contains(put.Key) {
+			if !r.budget.spend(1, int64(len(put.Key)+len(put.Value))) {
+				return nil, fault.ResponseGone
+			}
+			keys = append(keys, put.Key)
+		}
+	}
+	answer, err := r.keys.RangeBefore(q, mvcc.Position{Main: r.after, Sub: r.changes}, keys)
+	if errors.Is(err, mvcc.ErrOvertaken) {
+		return nil, fault.ResponseGone
+	}
 	response := Decode(answer)
 	response.Header = r.header()
 	return response, err
@@ -115,6 +145,8 @@ func (r *replay) put(q *pb.PutRequest) (*pb.PutResponse, error) {
 		}
 	}
 	r.written = append(r.written, Span{Key: q.Key})
+	r.puts = append(r.puts, q)
+	r.changes++
 	return response, nil
 }
 
@@ -132,6 +164,7 @@ func (r *replay) deleteRange(q *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse,
 		response.PrevKvs = previous.Kvs
 	}
 	r.written = append(r.written, Span{Key: q.Key, End: q.RangeEnd})
+	r.changes += int32(deleted)
 	return response, nil
 }
 

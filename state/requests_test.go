@@ -47,7 +47,6 @@ func TestRequestID_RepetitionsGetTheFirstOutcome(t *testing.T) {
 	defer func() { m.Close() }()
 	var commands []state.Command
 	var outcomes []state.Outcome
-	gone := 0
 	for len(commands) < 3000 {
 		c := r.command(int64(m.View().Revision), 0)
 		if !c.Kind.TakesID() {
@@ -74,17 +73,64 @@ func TestRequestID_RepetitionsGetTheFirstOutcome(t *testing.T) {
 		if again.Refusal != first.Refusal || again.Revision != twice[0].Revision || len(again.Leases) > 0 {
 			t.Fatalf("%v: first %+v, then %+v", commands[i].Request, first, again)
 		}
-		if again.Repeated && again.Response == nil && commands[i].Kind == state.Txn {
-			gone++
-			if again.Unchanged != (len(first.Events) == 0) {
-				t.Fatalf("%v: first %+v, then %+v", commands[i].Request, first, again)
-			}
-		} else if d := diff(first.Response, again.Response); d != "" {
+		if d := diff(first.Response, again.Response); d != "" {
 			t.Fatalf("%v: -first +repeated\n%s", commands[i].Request, d)
 		}
 	}
-	if gone > len(commands)/50 {
-		t.Errorf("%d responses were not reproduced", gone)
+}
+
+func TestRequestID_ReproducesARangeBetweenChanges(t *testing.T) {
+	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
+	m := newTestMachineWithFormat(t, state.Format, false)
+	const keys = 8
+	key := func(i int) []byte { return []byte{'k', byte('0' + i)} }
+	for round := range 500 {
+		var ops []*pb.RequestOp
+		for _, i := range r.Perm(keys)[:5] {
+			change := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key(i), Value: key(r.IntN(keys))}}}
+			if r.IntN(3) == 0 {
+				change.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key(i), PrevKv: true}}
+			}
+			ops = append(ops, change, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
+				Key: key(r.IntN(3)), RangeEnd: key(keys - r.IntN(3)), Limit: r.Int64N(4),
+				SortOrder: pb.RangeRequest_SortOrder(r.IntN(3)), SortTarget: pb.RangeRequest_SortTarget(r.IntN(5)),
+				KeysOnly: r.IntN(4) == 0, CountOnly: r.IntN(8) == 0, MinModRevision: r.Int64N(2) * int64(m.View().Revision),
+			}}})
+		}
+		c := m.withID(t, round, state.Command{Kind: state.Txn, Request: &pb.TxnRequest{Success: ops}})
+		first := m.apply(t, c)[0]
+		m.apply(t, state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: key(r.IntN(keys))}})
+		if d := diff(first.Response, m.apply(t, c)[0].Response); d != "" || first.Refusal != nil {
+			t.Fatalf("%v: refusal %v; -first +repeated\n%s", c.Request, first.Refusal, d)
+		}
+	}
+}
+
+// Like etcd, the state machine lets a nested transaction delete a key that an earlier nested one has put.
+func TestRequestID_ReproducesAKeyThatChangesTwice(t *testing.T) {
+	m := newTestMachineWithFormat(t, state.Format, false)
+	defer func() { m.Close() }()
+	nested := func(op *pb.RequestOp) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: []*pb.RequestOp{op}}}}
+	}
+	m.apply(t, state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("existing"), Value: []byte("old")}})
+	for _, name := range []string{"existing", "new"} {
+		key := []byte(name)
+		c := m.withID(t, name, state.Command{Kind: state.Txn, Request: &pb.TxnRequest{Success: []*pb.RequestOp{
+			nested(&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: []byte("brief")}}}),
+			{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}}},
+			nested(&pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, PrevKv: true}}}),
+		}}})
+		first := m.apply(t, c)[0]
+		for _, when := range []string{"at once", "after a restart"} {
+			if d := diff(first.Response, m.apply(t, c)[0].Response); d != "" || first.Refusal != nil {
+				t.Errorf("%s key, %s: refusal %v; -first +repeated\n%s", name, when, first.Refusal, d)
+			}
+			if err := m.Flush(); err != nil {
+				t.Fatal(err)
+			}
+			m.crash(t, 0)
+		}
 	}
 }
 
@@ -100,7 +146,7 @@ func TestRequestID_CompactionLosesOnlyPairs(t *testing.T) {
 	if d := diff(first[0].Response, again[0].Response); d != "" {
 		t.Errorf("compare-and-swap: -first +repeated\n%s", d)
 	}
-	if o := again[1]; !o.Repeated || o.Response != nil || o.Revision != 4 {
+	if o := again[1]; !o.Repeated || o.Unchanged || o.Response != nil || o.Revision != 4 {
 		t.Errorf("a put whose previous value is compacted: %+v", o)
 	}
 }

@@ -179,12 +179,6 @@ func (v View) collect(q *pb.RangeRequest, at Revision, admit func() error, most 
 		response.Pairs, response.Count = [][]byte{pair}, 1
 		return nil, err
 	}
-	target, order := q.SortTarget, q.SortOrder
-	if target != pb.RangeRequest_KEY && order == pb.RangeRequest_NONE {
-		order = pb.RangeRequest_ASCEND
-	}
-	filters := filtered(q)
-	limit := int(max(q.Limit, 0))
 	hits, count := v.hits(q, at)
 	if admit != nil && bytesOf(hits, q) > largeBytes {
 		if err := admit(); err != nil {
@@ -193,7 +187,17 @@ func (v View) collect(q *pb.RangeRequest, at Revision, admit func() error, most 
 	}
 	response.Count = int64(count)
 	response.More = len(hits) < count
-	if filters {
+	return v.respondWith(hits, q, at, most, response)
+}
+
+// respondWith filters, sorts and limits the hits of a range, and reads their pairs as OpenRange does.
+func (v View) respondWith(hits []hit, q *pb.RangeRequest, at Revision, most int64, response *Response) (*PairReader, error) {
+	target, order := q.SortTarget, q.SortOrder
+	if target != pb.RangeRequest_KEY && order == pb.RangeRequest_NONE {
+		order = pb.RangeRequest_ASCEND
+	}
+	limit := int(max(q.Limit, 0))
+	if filtered(q) {
 		hits = slices.DeleteFunc(hits, func(h hit) bool { return !passes(q, h.version) })
 		response.More = false
 	}
@@ -239,8 +243,12 @@ func visitMax(q *pb.RangeRequest) int {
 
 // hits returns the keys that a range has to visit, and the number of all keys in it.
 func (v View) hits(q *pb.RangeRequest, at Revision) ([]hit, int) {
-	last := q.SortTarget == pb.RangeRequest_KEY && q.SortOrder == pb.RangeRequest_DESCEND
-	return v.window(Span{q.Key, q.RangeEnd}, at, visitMax(q), last)
+	return v.window(Span{q.Key, q.RangeEnd}, at, visitMax(q), descends(q))
+}
+
+// descends reports whether a range returns its keys in descending order.
+func descends(q *pb.RangeRequest) bool {
+	return q.SortTarget == pb.RangeRequest_KEY && q.SortOrder == pb.RangeRequest_DESCEND
 }
 
 func (v View) revisionOf(q *pb.RangeRequest) Revision { return v.revisionAt(q.Revision) }
