@@ -151,6 +151,31 @@ func TestRequestID_CompactionLosesOnlyPairs(t *testing.T) {
 	}
 }
 
+func TestRequestID_SaysWhetherALostResponseChangedKeys(t *testing.T) {
+	m := newTestMachineWithFormat(t, state.Format, false)
+	key, end := []byte("c"), []byte("d")
+	read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, RangeEnd: end}}}
+	put := func(name string) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(name)}}}
+	}
+	failed := m.withID(t, "failed", state.Command{Kind: state.Txn, Request: &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: []byte("counter"), Target: pb.Compare_VERSION}},
+		Success: []*pb.RequestOp{put("counter")},
+		Failure: []*pb.RequestOp{read},
+	}})
+	midway := m.withID(t, "midway", state.Command{Kind: state.Txn, Request: &pb.TxnRequest{
+		Success: []*pb.RequestOp{put("c1"), read, put("c2")},
+	}})
+	m.apply(t, increment, failed, midway, increment, state.Command{Kind: state.Compact, Request: &pb.CompactionRequest{Revision: 4}})
+	again := m.apply(t, failed, midway)
+	if o := again[0]; !o.Repeated || !o.Unchanged || o.Response != nil {
+		t.Errorf("a transaction that has only read: %+v", o)
+	}
+	if o := again[1]; !o.Repeated || o.Unchanged || o.Response != nil {
+		t.Errorf("a transaction that has read between its changes: %+v", o)
+	}
+}
+
 func TestRequestID_NeedsItsFormatAndHistory(t *testing.T) {
 	held := newTestMachineWithFormat(t, 9, false)
 	held.apply(t, setHistoryID(1, 0))
