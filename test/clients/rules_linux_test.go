@@ -46,6 +46,7 @@ var rules = []rule{
 	{name: "tags", check: checkTags, lastRelease: true},
 	{name: "stack traces", check: checkTraces, except: "go"}, // its errors have none
 	{name: "an unwritable cache", check: checkCacheRetry, except: "go"},
+	{name: "a long name of the cache", check: checkLongCacheName, except: "go"},
 	{name: "idle and cut off", check: checkIdleAndCutOff},
 	{name: "several processes", check: checkSiblings, except: "go"}, // each needs its own name, because they share no server
 }
@@ -242,6 +243,18 @@ func checkCacheRetry(d driver) {
 	wait.For(d.t, "the cache, and no temporary file", func() bool {
 		files, _ := filepath.Glob(filepath.Join(d.dir, "*"+d.id+"*")) // the pattern is valid
 		return slices.Equal(files, []string{cache})
+	})
+}
+
+// checkLongCacheName leaves only four of the 255 bytes of a file name for the suffix of a temporary file.
+func checkLongCacheName(d driver) {
+	const nameBytes = 251
+	folder := d.folder() + strings.Repeat("x", nameBytes-len(d.folder())-1) + "/"
+	d.admin.Want("PUT kv?key="+folder+"value", "good", 200, "")
+	d.want("ok", "follow", folder, d.id, "plain", "plain")
+	wait.For(d.t, "the cache", func() bool {
+		_, err := os.Stat(filepath.Join(d.dir, strings.ReplaceAll(folder, "/", "_")))
+		return err == nil
 	})
 }
 

@@ -14,7 +14,8 @@ class Cache {
   /** @param {string} path */
   constructor(path) {
     this.#path = paths.resolve(path);
-    this.#temporary = `${this.#path}.${crypto.randomUUID()}.new`;
+    const name = paths.basename(this.#path).slice(0, 50); // the whole name must fit into 255 bytes
+    this.#temporary = paths.join(paths.dirname(this.#path), `${name}.${crypto.randomUUID()}.new`);
   }
 
   /** @returns {unknown} undefined if there is no file */

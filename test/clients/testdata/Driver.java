@@ -121,7 +121,7 @@ final class Driver {
 
         /** Each form of a health check has a call of its own, so that the compiler selects the overload. */
         void follow(String machine, String applyStyle, String healthStyle, List<String> tags) throws InterruptedException {
-            var cache = Path.of("%.100s".formatted(folder.replaceAll("[^a-z0-9-]", "_")));
+            var cache = Path.of("%.251s".formatted(folder.replaceAll("[^a-z0-9-]", "_")));
             Kvorum.Apply apply = switch (applyStyle) {
                 case "plain" -> this::apply;
                 case "future" -> Kvorum.Apply.awaiting(keys -> late(() -> apply(keys)));

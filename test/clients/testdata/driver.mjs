@@ -62,7 +62,7 @@ const commands = {
       console.log(`applied ${folder} ${value}`);
     });
     const health = styled(healthStyle, () => (inUse === 'zero' ? 0 : !isMeant(inUse, 'sick')));
-    return client.follow(folder, machine, folder.replaceAll('/', '_').slice(0, 100), apply, health, { tags });
+    return client.follow(folder, machine, folder.replaceAll('/', '_').slice(0, 251), apply, health, { tags });
   },
   register: (service, instance, addr, ...tags) => client.register(service, instance, addr, { tags }),
   'register-string': (service, instance, addr, /** @type {any} */ tags) => client.register(service, instance, addr, { tags }),

@@ -73,7 +73,7 @@ def follow(folder: str, machine: str, apply_style: str, health_style: str, *tags
         say(f"applied {folder} {in_use}")
 
     health = styled(health_style, lambda: 0 if in_use == "zero" else not is_meant(in_use, "sick"))
-    client.follow(folder, machine, folder.replace("/", "_")[:100], styled(apply_style, apply), health, tags=tags)
+    client.follow(folder, machine, folder.replace("/", "_")[:251], styled(apply_style, apply), health, tags=tags)
 
 
 def work(queue: str, ttl: str, style: str) -> None:

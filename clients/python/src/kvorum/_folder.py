@@ -36,7 +36,8 @@ class Content:
     def save(self, path: str) -> None:
         """Replace a file atomically. Only its owner can read it, because a configuration may contain secrets."""
         directory, name = os.path.split(path)
-        descriptor, temporary = tempfile.mkstemp(".new", name + ".", directory)  # other processes may share the cache
+        # The name is unique, because other processes may share the cache. It is shortened to fit into 255 bytes.
+        descriptor, temporary = tempfile.mkstemp(".new", name[:50] + ".", directory)
         try:
             with open(descriptor, "wb") as file:
                 file.write(self.raw)

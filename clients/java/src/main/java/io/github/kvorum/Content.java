@@ -19,7 +19,8 @@ record Content(String json, String version, boolean candidate) {
 
     /** Replaces a file atomically. Only its owner can read it, because a configuration may contain secrets. */
     void save(Path file) throws IOException {
-        var temporary = Files.createTempFile(file.getParent(), file.getFileName().toString(), ".new");
+        var name = file.getFileName().toString().codePoints().limit(50).toArray(); // the whole name must fit into 255 bytes
+        var temporary = Files.createTempFile(file.getParent(), new String(name, 0, name.length), ".new");
         try {
             Files.writeString(temporary, json, StandardOpenOption.WRITE, StandardOpenOption.SYNC);
             Files.move(temporary, file, StandardCopyOption.ATOMIC_MOVE);
