@@ -58,6 +58,8 @@ def check_errors(client: kvorum.Client) -> None:
     for value in invalid:
         raised(TypeError, partial(client.put, "/probe/python/invalid", value))
         raised(TypeError, partial(client.enqueue, "python", value))
+    for jobs in ("one job", {"to": "a mapping"}):
+        raised(TypeError, partial(client.enqueue_all, "python", jobs))
 
 
 def check_locks(client: kvorum.Client) -> None:

@@ -3,7 +3,7 @@
 import json
 import uuid
 from base64 import b64encode
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
 from ._errors import Error, is_uncertain
@@ -48,6 +48,8 @@ class EnqueueError(Error):
 def enqueue_all(transport: Transport, queue: str, given: Iterable[bytes | str | Job]) -> list[Enqueued]:
     if isinstance(given, str | bytes | Job):
         raise TypeError("enqueue_all needs a list of jobs; for one job, use enqueue")
+    if isinstance(given, Mapping):
+        raise TypeError("enqueue_all needs a list of jobs, but would add only the keys of a mapping; pass its keys() or values()")
     jobs = [job if isinstance(job, Job) else Job(job) for job in given]
     jobs = [job._replace(body=bytes_of(job.body)) for job in jobs]
     for index, job in enumerate(jobs):
