@@ -87,6 +87,14 @@ func TestRollout_ExcludesOtherChanges(t *testing.T) {
 		must(t, err)
 		wantError(t, end(), "aborted by bob")
 
+		// The machine watches the folder and the rollout independently. If it learned of the failure before the edit, it would
+		// correctly return to a=1 in between. Slow writes of the publisher exclude that order.
+		f.Store = f.store.Client(func(c memstore.Call) error {
+			if c.Writes() {
+				time.Sleep(time.Millisecond)
+			}
+			return c.Execute()
+		})
 		end = f.start("a=4", "1")
 		f.store.Write(kv.Put("/c/a", []byte("edit"), 0))
 		wantError(t, end(), "changed concurrently")
