@@ -40,7 +40,8 @@ func leaderSnapshots(t *testing.T, count int) []sentSnapshot {
 
 // snapshotsWithFiles returns two successive snapshots that contain both rows and files.
 func snapshotsWithFiles(t *testing.T) []sentSnapshot {
-	source, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "/table"})
+	// A snapshot contains the rows of a file instead if a compaction has just replaced that file.
+	source, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "/table", NoCompactions: true})
 	check(t, err)
 	t.Cleanup(func() { check(t, source.Close()) })
 	sent := snapshotsOf(t, source, 3, func(i int) []byte {
