@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -97,10 +98,13 @@ func (r *replay) read(q *pb.RangeRequest) (*pb.RangeResponse, error) {
 	default:
 		return r.readMidway(q)
 	}
-	if !r.admit(q) {
+	if r.access.Read(q.Key, q.RangeEnd) != nil || !r.budget.read(q, r.keys) {
 		return nil, fault.ResponseGone
 	}
-	return r.rangeResponse(r.keys.Range(q, nil))
+	answer, err := r.keys.Range(q, nil)
+	response := Decode(answer)
+	response.Header = r.header()
+	return response, err
 }
 
 // readMidway is read for a range that the transaction changes both before and after the current operation.
@@ -108,7 +112,7 @@ func (r *replay) readMidway(q *pb.RangeRequest) (*pb.RangeResponse, error) {
 	whole := &pb.RangeRequest{
 		Key: q.Key, RangeEnd: q.RangeEnd, Revision: int64(r.before), KeysOnly: q.KeysOnly || q.CountOnly, SortTarget: q.SortTarget,
 	}
-	if !r.admit(whole) {
+	if r.access.Read(q.Key, q.RangeEnd) != nil || !r.budget.read(whole, r.keys) {
 		return nil, fault.ResponseGone
 	}
 	var keys [][]byte
@@ -120,16 +124,10 @@ func (r *replay) readMidway(q *pb.RangeRequest) (*pb.RangeResponse, error) {
 			keys = append(keys, put.Key)
 		}
 	}
-	return r.rangeResponse(r.keys.RangeBefore(q, mvcc.Position{Main: r.after, Sub: r.changes}, keys))
-}
-
-// admit charges a range to the budget. It reports false if the budget is exhausted, or the user may not read the range.
-func (r *replay) admit(q *pb.RangeRequest) bool {
-	return r.access.Read(q.Key, q.RangeEnd) == nil && r.budget.read(q, r.keys)
-}
-
-// rangeResponse returns the result of a read with the header of the current operation.
-func (r *replay) rangeResponse(answer mvcc.Response, err error) (*pb.RangeResponse, error) {
+	answer, err := r.keys.RangeBefore(q, mvcc.Position{Main: r.after, Sub: r.changes}, keys)
+	if errors.Is(err, mvcc.ErrOvertaken) {
+		return nil, fault.ResponseGone
+	}
 	response := Decode(answer)
 	response.Header = r.header()
 	return response, err

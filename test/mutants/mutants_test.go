@@ -310,8 +310,8 @@ var coreMutants = []mutant{
 		like: "a put reports that its key was new",
 		file: "state/replay.go",
 		edits: []string{
-			`response := Decode(answer)`,
-			`response := Decode(answer); err = nil`,
+			`answer, err := r.keys.Range(q, nil)`,
+			`answer, err := r.keys.Range(q, nil); err = nil`,
 		},
 		foundBy: []suite{{"state", "^TestRequestID"}},
 	},

@@ -1,14 +1,11 @@
 package mvcc
 
 import (
-	"errors"
 	"math"
 	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/kvorum/kvorum/fault"
 )
 
 // RangeBefore is like Range, but reads the state just before the change at next, and ignores the revision in q. put has the keys
@@ -28,12 +25,11 @@ func (v View) RangeBefore(q *pb.RangeRequest, next Position, put [][]byte) (Resp
 	if descends(q) {
 		slices.Reverse(hits)
 	}
-	_, err := v.respondWith(hits, q, previous, math.MaxInt64, &response)
-	if errors.Is(err, ErrOvertaken) || (err == nil && v.At(previous).Overtaken()) {
-		err = fault.Compacted
-	}
-	if err != nil {
+	if _, err := v.respondWith(hits, q, previous, math.MaxInt64, &response); err != nil {
 		return Response{}, err
+	}
+	if v.At(previous).Overtaken() {
+		return Response{}, ErrOvertaken
 	}
 	return response, nil
 }
