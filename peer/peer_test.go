@@ -166,19 +166,19 @@ func connected(t *testing.T, nodes ...*node) {
 	}
 }
 
-// logUp reports whether channel Log is connected.
+// logUp reports whether channel Log is connected. Before that, a failed attempt to connect would drop its queue.
 func (p *Peers) logUp(id uint64) bool {
 	m := (*p.members.Load())[id]
 	if m == nil {
 		return id == p.o.ID
 	}
-	return p.metrics.sentBytes.With(hex(id)).Value() > 0 && !m.senders[1].isDown()
+	return p.metrics.sentBytes.With(hex(id)).Value() > 0 && m.senders[1].isConnected()
 }
 
-func (l *sender) isDown() bool {
+func (l *sender) isConnected() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.down
+	return l.mu.conn != nil
 }
 
 func message(t pb.MessageType, from, to *node, index uint64, entry []byte) *pb.Message {
