@@ -241,7 +241,12 @@ func (w *world) checkHistory() {
 	})
 	w.checkLedgers()
 	if !w.exempts("the expiry of generated leases beside a fault", !w.isCalmSince(w.now()-3*model.LeaseSecondsMax*time.Second)) {
-		w.broken(linearizableKeys, g.CheckExpiry(5*time.Second))
+		const delay = 5 * time.Second
+		err := g.CheckExpiry(delay)
+		if w.exempts("half of a lease's TTL beside planned work", err != nil && isPlanned(w.schedule)) {
+			err = g.CheckExpiryAfterTransfer(delay)
+		}
+		w.broken(linearizableKeys, err)
 	}
 }
 

@@ -156,10 +156,20 @@ func (l *Ledger) leaseEndedBy(m *mystery) *lease {
 // CheckExpiry returns an error if a lease still has keys although its TTL ended more than a delay ago. Failures extend
 // leases, so the cluster and the recording must have worked for longer than any TTL.
 func (l *Ledger) CheckExpiry(delay time.Duration) error {
+	return l.checkExpiry(func(ttl time.Duration) time.Duration { return ttl + delay })
+}
+
+// CheckExpiryAfterTransfer is CheckExpiry for a cluster whose leader may have transferred its leadership. That restarts a
+// lease which has used at most half of its TTL.
+func (l *Ledger) CheckExpiryAfterTransfer(delay time.Duration) error {
+	return l.checkExpiry(func(ttl time.Duration) time.Duration { return ttl/2 + ttl + delay })
+}
+
+func (l *Ledger) checkExpiry(lifetime func(ttl time.Duration) time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, kv := range l.store.at(l.recorded) {
-		if e := l.lease(kv.Lease); e != nil && !l.closed && time.Since(e.renewed) > e.ttl()+delay {
+		if e := l.lease(kv.Lease); e != nil && !l.closed && time.Since(e.renewed) > lifetime(e.ttl()) {
 			return fmt.Errorf("%w: lease %d with a TTL of %v still has the key %s, %v after its last renewal",
 				ErrResponse, e.id, e.ttl(), kv.Key, time.Since(e.renewed))
 		}

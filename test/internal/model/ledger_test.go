@@ -172,6 +172,26 @@ func TestLedger_FindsEachFault(t *testing.T) {
 	}
 }
 
+func TestLedger_TransferAddsHalfOfATTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := script{NewLedger(Options{Prefixes: []string{"/"}, Start: 1, Retention: time.Hour})}
+		s.put("a", 2, 0)
+		s.put("b", 3, 0)
+		s.attach() // for 5 s
+		time.Sleep(8400 * time.Millisecond)
+		if err := errors.Join(s.Check(), s.CheckExpiryAfterTransfer(time.Second)); err != nil {
+			t.Errorf("within the limit: %v", err)
+		}
+		if err := s.CheckExpiry(time.Second); !errors.Is(err, ErrResponse) {
+			t.Errorf("without a transfer: got %v, want %v", err, ErrResponse)
+		}
+		time.Sleep(200 * time.Millisecond)
+		if err := s.CheckExpiryAfterTransfer(time.Second); !errors.Is(err, ErrResponse) {
+			t.Errorf("beyond the limit: got %v, want %v", err, ErrResponse)
+		}
+	})
+}
+
 func TestGenerator_ReachesEachOutcome(t *testing.T) {
 	l, random, unique := NewLedger(Options{Prefixes: []string{"/a/", "/b/"}, Start: 1}), rand.New(rand.NewPCG(1, 1)), 0
 	l.leases = append(l.leases, &lease{id: 7, seconds: 5})
