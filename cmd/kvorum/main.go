@@ -1,3 +1,6 @@
+// On macOS, SSL_CERT_FILE and SSL_CERT_DIR must not replace the system's roots, which earlier releases always trust.
+//go:debug x509sslcertoverrideplatform=0
+
 // Command kvorum is both server and client, chosen by subcommand or by the name
 // of the program: as etcd it is the server, as etcdctl and etcdutl the client.
 package main

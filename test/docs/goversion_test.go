@@ -15,9 +15,10 @@ func TestTestedGo_IsTheSameEverywhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{
-		"README.md":                   fmt.Sprintf(" or 1.%d]", minor),
-		"README.zh-CN.md":             fmt.Sprintf(" 或 1.%d]", minor),
-		"docs/reference/go-client.md": fmt.Sprintf("is Go 1.%d.", minor),
+		"go.mod":                      fmt.Sprintf("\ngo 1.%d.", minor),
+		"README.md":                   fmt.Sprintf("[Go 1.%d]", minor),
+		"README.zh-CN.md":             fmt.Sprintf("[Go 1.%d]", minor),
+		"docs/reference/go-client.md": fmt.Sprintf("[Go 1.%d]", minor),
 		"docs/guides/install.md":      fmt.Sprintf("tested with Go 1.%d.%d,", minor, patch),
 		"wal/diskthread_linux.go":     fmt.Sprintf(" && !go1.%d\n", minor+1),
 		"wal/diskthread_other.go":     fmt.Sprintf(" || go1.%d\n", minor+1),
