@@ -108,7 +108,7 @@ console: ## build the web console from console/src into console/dist
 
 lint: JAVAC = javac -J-XX:TieredStopAtLevel=1 --release 17 -encoding UTF-8 -Xlint:all -Werror
 lint: export PATH := $(CURDIR)/bin/python/bin:$(PATH)
-lint: .ci/lint/node_modules ## linters and type checkers for the web console, the clients and the examples; needs Node.js 20.11, ruff, mypy and JDK 17
+lint: .ci/lint/node_modules ## linters and type checkers for the web console, the clients and the examples; needs Node.js 26, ruff, mypy and JDK 17
 	.ci/lint/node_modules/.bin/eslint --config .ci/lint/eslint.config.js --max-warnings 0 --no-error-on-unmatched-pattern clients console examples test/browser test/clients .ci/lint
 	node --no-warnings .ci/lint/types.js
 	.ci/lint/node_modules/.bin/tsc --project .ci/lint/tsconfig.clients.json
@@ -163,7 +163,7 @@ vm: packages ## the packages in virtual machines, and on arm64; needs root on De
 
 browser: ## tests of the web console in Chromium
 	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || { echo "installing Debian's chromium"; apt-get update -q && apt-get install -qy chromium; }
-	@command -v npm >/dev/null && npm install --silent --no-save --prefix bin/axe axe-core@4.14.1 || echo "not tested: accessibility: install npm"
+	@command -v npm >/dev/null && npm install --silent --no-save --prefix bin/axe axe-core@4.14.2 || echo "not tested: accessibility: install npm"
 	$(GO) test -C test/browser -count=1 -timeout 20m .
 
 monitoring: bin/promtool ## tests of the dashboard and the alerts in deploy/monitoring

@@ -4,27 +4,35 @@
 // annotations are too narrow: every property of a component would be required. So this script calls the compiler
 // itself, and presents each file in exempt.json as a list of its exports, all of type any.
 import path from 'node:path';
-import ts from 'typescript';
+import { createFileSystemLayer } from 'typescript/fs';
+import { API, formatDiagnostics } from 'typescript/sync';
 import exemptNames from './exempt.json' with { type: 'json' };
 
 const here = import.meta.dirname;
 const exempt = new Set(exemptNames.map(name => path.resolve(here, '../..', name)));
-const { config } = ts.readConfigFile(path.join(here, 'tsconfig.json'), ts.sys.readFile);
-const { options, fileNames, errors } = ts.parseJsonConfigFileContent(config, ts.sys, here);
+const openProjects = [path.join(here, 'tsconfig.json')];
+const api = new API();
 
-const original = ts.createProgram(fileNames, options);
-const checker = original.getTypeChecker();
+const [original] = api.createSnapshot({ openProjects }).getProjects();
 
 function untypedExports(name) {
-  const module = checker.getSymbolAtLocation(original.getSourceFile(name));
-  const names = module ? checker.getExportsOfModule(module).map(symbol => symbol.name) : [];
+  const module = original.checker.getSymbolAtLocation(original.program.getSourceFile(name));
+  const names = module ? original.checker.getExportsOfModule(module).map(symbol => symbol.name) : [];
   const lines = names.map((exported, i) => `/** @type {any} */ let e${i}; export { e${i} as ${exported} };\n`);
   return lines.join('');
 }
 
-const host = ts.createCompilerHost(options);
-host.readFile = name => (exempt.has(path.resolve(name)) ? untypedExports(name) : ts.sys.readFile(name));
-const problems = [...errors, ...ts.getPreEmitDiagnostics(ts.createProgram(fileNames, options, host))];
+const replaced = original.program.getSourceFileNames().filter(name => exempt.has(path.resolve(name)));
+const fileSystem = createFileSystemLayer(replaced.map(name => [name, untypedExports(name)]));
+const [{ program }] = api.createSnapshot({ openProjects, fileSystem }).getProjects();
+const problems = [
+  ...program.getConfigFileParsingDiagnostics(),
+  ...program.getProgramDiagnostics(),
+  ...program.getSyntacticDiagnostics(),
+  ...program.getGlobalDiagnostics(),
+  ...program.getSemanticDiagnostics(),
+];
 
-process.stderr.write(ts.formatDiagnostics(problems, host));
+process.stderr.write(formatDiagnostics(problems, program));
 process.exitCode = problems.length > 0 ? 1 : 0;
+api.close();

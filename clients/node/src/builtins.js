@@ -1,20 +1,18 @@
-// Node's own modules. A bundle in the format of an ES module has no require, so the entry for import supplies them instead.
+// Node's own modules. A bundle in the format of an ES module has no require, so they are loaded without it.
 'use strict';
 
-const imported = require('./imported.js');
-
 module.exports = {
-  crypto: imported.crypto ?? require('node:crypto'),
-  dns: imported.dns ?? require('node:dns'),
-  events: imported.events ?? require('node:events'),
-  fs: imported.fs ?? require('node:fs'),
-  http: imported.http ?? require('node:http'),
-  https: imported.https ?? require('node:https'),
-  net: imported.net ?? require('node:net'),
-  os: imported.os ?? require('node:os'),
-  paths: imported.paths ?? require('node:path'),
-  streams: imported.streams ?? require('node:stream/consumers'),
-  timers: imported.timers ?? require('node:timers/promises'),
-  tls: imported.tls ?? require('node:tls'),
-  util: imported.util ?? require('node:util'),
+  crypto: process.getBuiltinModule('node:crypto'),
+  dns: process.getBuiltinModule('node:dns'),
+  events: process.getBuiltinModule('node:events'),
+  fs: process.getBuiltinModule('node:fs'),
+  http: process.getBuiltinModule('node:http'),
+  https: process.getBuiltinModule('node:https'),
+  net: process.getBuiltinModule('node:net'),
+  os: process.getBuiltinModule('node:os'),
+  paths: process.getBuiltinModule('node:path'),
+  streams: process.getBuiltinModule('node:stream/consumers'),
+  timers: process.getBuiltinModule('node:timers/promises'),
+  tls: process.getBuiltinModule('node:tls'),
+  util: process.getBuiltinModule('node:util'),
 };

@@ -127,4 +127,19 @@ async function failureOf(action) {
   }
 }
 
-module.exports = { BusyError, ClosedError, ConflictError, EnqueueError, Failure, KvorumError, LostError, RejectedError, UnavailableError, UnfinishedError, Unhealthy, afterAttempt, describe, failureOf, isUncertain };
+// Only separate assignments export a class as a type too.
+exports.BusyError = BusyError;
+exports.ClosedError = ClosedError;
+exports.ConflictError = ConflictError;
+exports.EnqueueError = EnqueueError;
+exports.Failure = Failure;
+exports.KvorumError = KvorumError;
+exports.LostError = LostError;
+exports.RejectedError = RejectedError;
+exports.UnavailableError = UnavailableError;
+exports.UnfinishedError = UnfinishedError;
+exports.Unhealthy = Unhealthy;
+exports.afterAttempt = afterAttempt;
+exports.describe = describe;
+exports.failureOf = failureOf;
+exports.isUncertain = isUncertain;

@@ -1,5 +1,4 @@
 // The entry for import. It shares the classes of the entry for require, so that instanceof works across both.
-import './imports.mjs';
 import kvorum from './index.js';
 
 export const { Client, BusyError, ClosedError, ConflictError, EnqueueError, KvorumError, LostError, RejectedError, UnavailableError } = kvorum;

@@ -83,4 +83,5 @@ class Tasks {
   }
 }
 
-module.exports = { Tasks };
+// Only separate assignments export a class as a type too.
+exports.Tasks = Tasks;

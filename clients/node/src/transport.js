@@ -169,4 +169,7 @@ function parseError(body) {
   }
 }
 
-module.exports = { Transport, checkData, pathOf };
+// Only separate assignments export a class as a type too.
+exports.Transport = Transport;
+exports.checkData = checkData;
+exports.pathOf = pathOf;

@@ -7,7 +7,7 @@ const { types } = require('node:util');
 const required = require('kvorum');
 
 async function main() {
-  assert.ok(!types.isModuleNamespaceObject(required), 'Jest and Node 20.10 cannot require an ES module');
+  assert.ok(!types.isModuleNamespaceObject(required), 'Jest cannot require an ES module');
   assert.deepEqual({ ...(await import('kvorum')) }, required, 'import and require must have the same classes');
 
   const [url, ...files] = process.argv.slice(2);

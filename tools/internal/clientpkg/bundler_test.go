@@ -13,8 +13,7 @@ import (
 
 const nodeSource = "../../../clients/node"
 
-// TestNode_RunsInABundle bundles a program with the library. An ES module has no require, and the oldest supported Node lacks
-// process.getBuiltinModule.
+// TestNode_RunsInABundle bundles a program with the library. An ES module has no require.
 func TestNode_RunsInABundle(t *testing.T) {
 	library, err := filepath.Abs(nodeSource)
 	if err != nil {
@@ -49,7 +48,6 @@ func runBundles(t *testing.T, library string) (metafile string) {
 		bundle := filepath.Join(t.TempDir(), name)
 		result := api.Build(api.BuildOptions{
 			Stdin:  &api.StdinOptions{Contents: `import { Client } from 'kvorum'; new Client('http://127.0.0.1:1').close();`, ResolveDir: library},
-			Banner: map[string]string{"js": "delete process.getBuiltinModule;"},
 			Bundle: true, Platform: api.PlatformNode, Format: format, Metafile: true,
 		})
 		if len(result.Errors) > 0 {
