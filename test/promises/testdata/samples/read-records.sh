@@ -32,6 +32,8 @@ records() {
 }
 
 section "a data directory"
+# At the end of each hour, a leader drops the token keys that are older than three days, such as the key of the recorded token.
+while [[ $(date -u +%M) == 59 ]]; do sleep 1; done
 secured records
 exact 'curl -s -o /dev/null -w %{http_code} -H "Authorization: $(cat $samples/token)" $ETCDCTL_ENDPOINTS/v3/kv/range -d "{\"key\":\"L2NvbmZpZy9h\"}"'
 records
