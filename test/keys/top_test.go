@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -67,7 +68,9 @@ func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
 				delete(missing, p.Name())
 			}
 		}
-		return len(missing) == 0 && len(top.Notes) == 0
+		// The average over a minute is rounded to zero until the calls have taken 30 ms in total.
+		active := slices.ContainsFunc(top.Clients, func(c apiclient.TopClient) bool { return c.User == "ann" && c.Active > 0 })
+		return len(missing) == 0 && len(top.Notes) == 0 && active
 	})
 	got := map[string]string{}
 	for _, p := range top.Prefixes {
