@@ -20,8 +20,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/server"
-	"github.com/kvorum/kvorum/test/internal/memnet"
 )
 
 // restartDelay is how long a supervisor waits after its process has ended.

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/test/internal/memnet"
+	"github.com/kvorum/kvorum/internal/testenv/memnet"
 )
 
 // The names of the machines.

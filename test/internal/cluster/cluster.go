@@ -16,9 +16,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/internal/memnet"
 	"github.com/kvorum/kvorum/test/wait"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/internal/memnet"
 	"github.com/kvorum/kvorum/test/wait"
 )
 

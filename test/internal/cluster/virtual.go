@@ -20,9 +20,9 @@ import (
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/internal/harness/virtual"
-	"github.com/kvorum/kvorum/test/internal/memnet"
 )
 
 // Virtual runs a test on virtual time, once its cluster serves. The comment of package world lists what virtual time cannot

@@ -9,8 +9,8 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/server"
-	"github.com/kvorum/kvorum/test/internal/memnet"
 )
 
 // Options configure a server. The functions are optional, and run on its goroutines.

@@ -1,4 +1,4 @@
-package memnet
+package virtual
 
 import (
 	_ "unsafe" // for go:linkname
