@@ -35,7 +35,6 @@ import (
 	"github.com/kvorum/kvorum/api/internal/v3"
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/host"
@@ -70,24 +69,6 @@ type (
 		httpapi.Backend
 	}
 
-	// Traffic is statistics of the messages between a member and its peers.
-	Traffic = backend.Traffic
-
-	// PeerTraffic is the part of Traffic that concerns one peer.
-	PeerTraffic = backend.PeerTraffic
-
-	// Status is what a member knows of the cluster at one moment.
-	Status = backend.Status
-
-	// Change is a member's new role in the cluster.
-	Change = backend.Change
-
-	// Batch is a group of calls that are proposed or confirmed together.
-	Batch = gate.Batch
-
-	// Vote is a member's role in the consensus.
-	Vote = backend.Vote
-
 	// Members serves requests of other members.
 	Members = v3.Members
 
@@ -99,12 +80,6 @@ type (
 
 	// JWTOptions are the keys of a JWT.
 	JWTOptions = token.JWTOptions
-
-	// RareChange is a change of a key that seldom changes.
-	RareChange = backend.RareChange
-
-	// Plan is what the autopilot is going to do.
-	Plan = backend.Plan
 
 	// Backups are the automatic backups of a cluster.
 	Backups = httpapi.Backups
@@ -120,13 +95,6 @@ type (
 
 	// Feature is a feature gate and its state.
 	Feature = ops.Feature
-)
-
-// The roles that a Vote can describe.
-const (
-	NoMember = backend.NoMember
-	Learner  = backend.Learner
-	Voter    = backend.Voter
 )
 
 // Options configures an API. The zero value is valid.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/token"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
 )
 
 // ahead is a backend whose clock is ahead of another member's.
@@ -17,8 +18,8 @@ type ahead struct {
 	by time.Duration
 }
 
-func (a ahead) Traffic() Traffic {
-	return Traffic{Peers: []PeerTraffic{{ID: self + 1, ClockAhead: -a.by}}}
+func (a ahead) Traffic() backend.Traffic {
+	return backend.Traffic{Peers: []backend.PeerTraffic{{ID: self + 1, ClockAhead: -a.by}}}
 }
 
 func TestAuth_TokenOfMemberWithOtherClock(t *testing.T) {

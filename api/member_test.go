@@ -127,7 +127,7 @@ type sequencer struct {
 
 	mu struct {
 		sync.Mutex
-		status  Status
+		status  backend.Status
 		propose error // error of proposals
 		barrier error
 		hold    chan struct{} // proposals and barriers wait until it is closed
@@ -158,24 +158,24 @@ func newSequencer(t testing.TB) *sequencer {
 		t.Fatal(err)
 	}
 	s := &sequencer{machine: machine, hub: watch.New(watch.Options{View: machine.View})}
-	s.mu.status = Status{Cluster: 0xc1, Member: self, Leader: self, Term: 2}
+	s.mu.status = backend.Status{Cluster: 0xc1, Member: self, Leader: self, Term: 2}
 	return s
 }
 
 func (s *sequencer) ExpiredNodes() uint64 { return 0 }
 
-func (s *sequencer) Traffic() Traffic { return Traffic{LeaderSince: time.Now()} }
+func (s *sequencer) Traffic() backend.Traffic { return backend.Traffic{LeaderSince: time.Now()} }
 
 func (s *sequencer) Call(context.Context, state.MemberID, string, []byte) ([]byte, error) {
 	return nil, fault.MemberNotFound
 }
 
-func (s *sequencer) RareChanges() []RareChange { return nil }
+func (s *sequencer) RareChanges() []backend.RareChange { return nil }
 
-func (s *sequencer) AutopilotPlans() []Plan       { return nil }
-func (s *sequencer) Describe(func(*health.Facts)) {}
-func (s *sequencer) Facts() health.Facts          { return s.BriefFacts() }
-func (s *sequencer) BriefFacts() health.Facts     { return health.Facts{Syncs: &health.Syncs{}} }
+func (s *sequencer) AutopilotPlans() []backend.Plan { return nil }
+func (s *sequencer) Describe(func(*health.Facts))   {}
+func (s *sequencer) Facts() health.Facts            { return s.BriefFacts() }
+func (s *sequencer) BriefFacts() health.Facts       { return health.Facts{Syncs: &health.Syncs{}} }
 func (s *sequencer) FactsOf(context.Context, state.MemberID) (health.Facts, error) {
 	return health.Facts{}, errors.New("no other member")
 }
@@ -214,7 +214,7 @@ func (s *sequencer) wait(ctx context.Context) error {
 }
 
 // Configure changes the members of the state only.
-func (s *sequencer) Configure(ctx context.Context, command []byte, _ Change) (state.Outcome, error) {
+func (s *sequencer) Configure(ctx context.Context, command []byte, _ backend.Change) (state.Outcome, error) {
 	return s.Propose(ctx, command)
 }
 
@@ -321,7 +321,7 @@ func (s *sequencer) Hub() *watch.Hub { return s.hub }
 
 func (s *sequencer) View() *state.View { return s.machine.View() }
 
-func (s *sequencer) Status() Status {
+func (s *sequencer) Status() backend.Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.mu.status

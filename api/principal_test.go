@@ -47,7 +47,7 @@ func (r *recorder) ProposeAll(b *backend.Batch) {
 	r.sequencer.ProposeAll(b)
 }
 
-func (r *recorder) Configure(ctx context.Context, command []byte, _ Change) (state.Outcome, error) {
+func (r *recorder) Configure(ctx context.Context, command []byte, _ backend.Change) (state.Outcome, error) {
 	return r.Propose(ctx, command)
 }
 

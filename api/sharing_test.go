@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -47,7 +48,7 @@ type applying struct {
 	busy context.Context // ends when it becomes busy
 }
 
-func (a applying) Status() Status {
+func (a applying) Status() backend.Status {
 	s := a.sequencer.Status()
 	if a.busy.Err() != nil {
 		s.Committed++

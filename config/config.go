@@ -282,9 +282,6 @@ type Tracing struct {
 type Note struct {
 	Level slog.Level
 	Text  string
-
-	// SharedVariable marks the note that ETCD_HOST or ETCD_JOIN is ignored because other programs use that name.
-	SharedVariable bool
 }
 
 // UsageError reports a command line or environment that cannot be parsed. The

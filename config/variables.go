@@ -61,13 +61,13 @@ func sortedVariables(env []string) []string {
 
 // acceptForeign reports whether a variable ETCD_* gives a setting that etcd does not have. Programs that use etcd have
 // variables such as ETCD_HOST, ETCD_JOIN or ETCD_BACKUP_INTERVAL of their own, which must never stop or change a server. The
-// first two contain addresses, as the settings do; a server that starts may still obey them (cmd/kvorum/internal/serve).
+// first two contain addresses, as the settings do, so they are always ignored.
 func (p *parser) acceptForeign(row *setting, variable, text string) bool {
 	own := "KVORUM_" + strings.TrimPrefix(variable, "ETCD_")
 	if row.name == "host" || row.name == "join" {
 		text := fmt.Sprintf("%s is ignored, because other programs use this name: for --%s, set %s",
 			variable, row.name, own)
-		p.notes = append(p.notes, Note{Level: slog.LevelWarn, Text: text, SharedVariable: true})
+		p.notes = append(p.notes, Note{Level: slog.LevelWarn, Text: text})
 		return false
 	}
 	err := row.value.set(text) // apply sets it again

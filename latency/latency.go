@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/yield"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -172,8 +171,3 @@ func (l *Recorder) Applied(index uint64, writes int, began, ended time.Time) Ent
 func (l *Recorder) Answered(writes int, took time.Duration) {
 	l.stages[Answer].ObserveN(took.Seconds(), uint64(writes))
 }
-
-// Pacer returns a pacer that never pauses.
-//
-// Deprecated: A member does not pace its work.
-func (l *Recorder) Pacer() *yield.Pacer { return nil }

@@ -16,8 +16,7 @@ type Voter struct {
 	CaughtUp bool // as successor.Commits defines it
 	Syncs    Syncs
 
-	Synced    uint64 // the last entry on the voter's disk
-	Committed uint64 // the last entry that the leader has committed; only Preferred uses it
+	Synced uint64 // the last entry on the voter's disk
 
 	Losses int // how often in succession the voter has lost leadership recently
 }
@@ -74,8 +73,7 @@ type reading struct {
 // has no clock and does no I/O. It counts readings, not time, so that a pause of the leader does not make a
 // condition steady.
 type placement struct {
-	self    state.MemberID
-	ignored reason // a reason that never causes a move; 0: none
+	self state.MemberID
 
 	readings   int
 	earlier    [][]Voter             // the last diskReadings readings, the newest first
@@ -100,12 +98,12 @@ func (p *placement) decide(r reading) move {
 	p.readings++
 
 	pinned := r.sinceMove < moveLeaderPause
-	disk := p.judgeDisks(pinned || r.autopilotOff || p.ignored == forSlowDisk)
+	disk := p.judgeDisks(pinned || r.autopilotOff)
 	if disk.to != 0 {
 		return disk
 	}
 	// Priorities are explicit configuration, so they apply even if the autopilot is off.
-	return p.judgePriorities(r, pinned || p.ignored == forPriority)
+	return p.judgePriorities(r, pinned)
 }
 
 // judgeDisks returns a leadership transfer once the leader's disk has been slow for slowIntervals consecutive,

@@ -13,11 +13,10 @@ import (
 )
 
 func TestPreferredVoter(t *testing.T) {
-	ready := Voter{ID: 2, Priority: 5, CaughtUp: true, Synced: 8, Committed: 8}
-	slow, behind, hangs, equal, low := ready, ready, ready, ready, ready
+	ready := Voter{ID: 2, Priority: 5, CaughtUp: true, Synced: 8}
+	slow, behind, equal, low := ready, ready, ready, ready
 	slow.Syncs = Syncs{Count: 10, Seconds: 2}
 	behind.CaughtUp = false
-	hangs.Synced = 7
 	equal.Priority, low.Priority = 3, 1
 	for _, test := range []struct {
 		what        string
@@ -28,13 +27,12 @@ func TestPreferredVoter(t *testing.T) {
 		{"just back", Voter{}, ready, 0},
 		{"a slow disk", ready, slow, 0},
 		{"behind", ready, behind, 0},
-		{"a disk that hangs", ready, hangs, 0},
 		{"the same priority", equal, equal, 0},
 		{"a lower priority", low, low, 0},
 	} {
 		leader := Voter{ID: 1, Priority: 3}
 		before := []Voter{leader, test.before}
-		now := excludeLagging([]Voter{leader, test.now}, before)
+		now := []Voter{leader, test.now}
 		if got := preferredVoter(candidates(now, [][]Voter{before}, 1), leader); got != test.want {
 			t.Errorf("%s: member %d, want %d", test.what, got, test.want)
 		}
@@ -49,13 +47,14 @@ func TestPreferred_WaitsLongerAfterEachLoss(t *testing.T) {
 			began := time.Now()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			_ = Preferred{
-				Autopilot: a, Self: 1,
+			h := &Handover{
+				Autopilot: a, Self: 1, Tick: readingInterval,
 				Voters: func(context.Context) []Voter {
 					return []Voter{{ID: 1}, {ID: 2, Priority: 1, CaughtUp: true, Losses: losses}}
 				},
 				Transfer: func(context.Context, state.MemberID) error { cancel(); return nil },
-			}.Run(ctx, 1)
+			}
+			_ = h.Run(ctx, 1)
 			if got := time.Since(began); got != want*time.Second {
 				t.Errorf("%d losses: leadership returned after %v, want %v", losses, got, want*time.Second)
 			}
@@ -72,8 +71,8 @@ func TestPreferred_ReturnsLeadershipWithinTenSeconds(t *testing.T) {
 		failure := errors.New("timeout")
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Second)
 		defer cancel()
-		_ = Preferred{
-			Autopilot: a, Self: 1,
+		h := &Handover{
+			Autopilot: a, Self: 1, Tick: readingInterval,
 			Voters: func(context.Context) []Voter {
 				all := []Voter{{ID: 1}, {ID: 3, Priority: 1, CaughtUp: true}}
 				if time.Since(began) >= 20*time.Second {
@@ -85,7 +84,8 @@ func TestPreferred_ReturnsLeadershipWithinTenSeconds(t *testing.T) {
 				moves = append(moves, fmt.Sprint(time.Since(began), " to ", to))
 				return failure
 			},
-		}.Run(ctx, 1)
+		}
+		_ = h.Run(ctx, 1)
 		if got, want := fmt.Sprint(moves), "[13s to 3 1m16s to 2]"; got != want {
 			t.Errorf("transfers: %s, want %s", got, want)
 		}

@@ -2,7 +2,6 @@ package leader
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"testing"
@@ -55,21 +54,21 @@ func (d *disks) lead(t *testing.T, self state.MemberID, long time.Duration) {
 	a.View, a.Propose, a.Log = d.machine.View, d.propose, slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithTimeout(t.Context(), long)
 	defer cancel()
-	_ = SlowDisk{
-		Autopilot: a, Self: self,
-		Syncs: func(_ context.Context, id state.MemberID) (Syncs, error) {
-			took := d.took[id]
-			if took == 0 {
-				return Syncs{}, errors.New("no answer")
-			}
+	h := &Handover{
+		Autopilot: a, Self: self, Tick: readingInterval,
+		Voters: func(context.Context) (all []Voter) {
 			passed := time.Since(d.began)
-			return Syncs{Count: uint64(passed / took), Seconds: passed.Seconds()}, nil
+			for id, took := range d.took {
+				all = append(all, Voter{ID: id, CaughtUp: true, Syncs: Syncs{Count: uint64(passed / took), Seconds: passed.Seconds()}})
+			}
+			return all
 		},
 		Transfer: func(_ context.Context, to state.MemberID) error {
 			d.moves = append(d.moves, fmt.Sprint(time.Since(d.began), " to ", to))
 			return nil
 		},
-	}.Run(ctx, d.term)
+	}
+	_ = h.Run(ctx, d.term)
 }
 
 func TestSlowDisk(t *testing.T) {

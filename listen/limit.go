@@ -9,12 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/metric"
 )
-
-// FileLimit returns how many files this process may open, which also limits its connections.
-func FileLimit() int { return host.FileLimit() }
 
 // Limit bounds the open connections of several listeners together, so that the process can always open files for its
 // data. At the limit, a new connection replaces the oldest connection without a request. Failing that, it replaces an

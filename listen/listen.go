@@ -35,12 +35,6 @@ import (
 	"github.com/kvorum/kvorum/metric"
 )
 
-// Pending is a bounded set of connections that wait for their client, for example to complete a handshake.
-type Pending = pending.Connections
-
-// NewPending returns a Pending for at most max connections.
-func NewPending(max int) *Pending { return pending.New(max) }
-
 // Options configures Listen. The zero value is valid, except that TLS needs Credentials.
 type Options struct {
 	// Credentials serve https and unixs addresses.

@@ -336,14 +336,6 @@ func (e *estimator) exceeded() bool {
 	return e.footprint.Memory > e.most.Memory || e.footprint.Work > e.most.Work
 }
 
-// SmallFootprint reports whether the footprint of a write is small in every state. It is the opposite of
-// Estimate.Large.
-func SmallFootprint(request any) bool {
-	e := estimator{view: new(View), leaseMemory: math.MaxInt64}
-	e.write(request)
-	return !e.estimate.Large
-}
-
 // OverfillsLease returns the field of that name in the Estimate of a put or transaction.
 func (v *View) OverfillsLease(request any, memory int64) bool {
 	e := estimator{view: v, leaseMemory: memory}

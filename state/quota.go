@@ -149,15 +149,6 @@ func (v *View) UserQuotas() (all []UserQuota) {
 	return all
 }
 
-// WithinQuota reports whether a command certainly exceeds no quota. It does not block. If it returns false,
-// CheckQuota decides.
-func (v *View) WithinQuota(c Command) bool {
-	if c.Kind == LeaseGrant {
-		return v.CheckQuota(c) == nil
-	}
-	return !v.Estimate(c, math.MaxInt64).MayExceedQuota
-}
-
 // queueLeasesSpare is the allowance for leases of queues whose keys are gone: they remain until they expire.
 const queueLeasesSpare = 1000
 

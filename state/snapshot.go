@@ -75,24 +75,6 @@ func (m *Machine) Snapshot() (*Snapshot, error) {
 	return s, nil
 }
 
-// Pace makes each later scan get a function from steps, and call it with the size of each row. That function may block.
-//
-// Deprecated: Pause in the writer or the visiting function instead.
-func (s *Snapshot) Pace(steps func() func(bytes int)) { s.rows = pacedRows{s.rows, steps} }
-
-type pacedRows struct {
-	table.Snapshot
-	steps func() func(bytes int)
-}
-
-func (r pacedRows) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	step := r.steps()
-	return r.Snapshot.Scan(from, to, func(key, value []byte) bool {
-		step(len(key) + len(value))
-		return visit(key, value)
-	})
-}
-
 func (s *Snapshot) read() error {
 	// The position is read from the snapshot of the table, so it matches the rows. The
 	// state machine's view may already be newer.

@@ -147,15 +147,6 @@ func (v *View) HashKV(revision int64) (*pb.HashKVResponse, error) {
 	})
 }
 
-// HashCompacted returns the hash that v.HashKV would return after a compaction, which must lie between the view's own
-// and the revision. No sweep may run meanwhile.
-func HashCompacted(v *View, revision, compacted Revision) (uint32, error) {
-	keys := v.keys
-	keys.Compacted = compacted
-	hash, _, err := keys.HashKV(int64(revision))
-	return hash, err
-}
-
 // HashPairs returns a hash of the keys as they are at a revision, for members that compare
 // their data. Later compactions do not change it.
 func (v *View) HashPairs(revision Revision) (uint32, error) {

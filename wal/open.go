@@ -61,23 +61,6 @@ func Open(o Options, replay func(Position, Record) error) (*Log, error) {
 	return l, nil
 }
 
-// Delete deletes the log in o.Dir, and no other files there.
-func Delete(o Options) error {
-	l := &Log{o: o.withDefaults()}
-	defer l.closeFiles()
-	if err := l.openDir(); err != nil {
-		return err
-	}
-	numbers, names, err := l.list()
-	if err != nil {
-		return err
-	}
-	for _, number := range numbers {
-		names = append(names, fileName(number, segmentSuffix))
-	}
-	return l.clean(names)
-}
-
 // verify replays the log and returns what start and clean need. If it fails, it
 // leaves no lock file that was not there before.
 func (l *Log) verify(replay func(Position, Record) error) (tail []batch, leftovers []string, err error) {

@@ -2,7 +2,6 @@ package wal
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -54,44 +53,6 @@ func TestReopen(t *testing.T) {
 		}
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
-		}
-	}
-}
-
-func TestDelete_LeavesForeignFiles(t *testing.T) {
-	fs := vfs.NewMem()
-	o := testOptions(fs)
-	foreign := []string{"backup.wal", "notes.txt"}
-	for range 2 {
-		replay, got := collect()
-		l, err := Open(o, replay)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(*got) > 0 {
-			t.Errorf("a deleted log contains %v", *got)
-		}
-		if _, err := l.Append(Record{1, []byte("a")}); err != nil {
-			t.Fatal(err)
-		}
-		if err := l.Close(); err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range foreign {
-			f, err := fs.Create(fs.PathJoin(o.Dir, name), "")
-			if err != nil {
-				t.Fatal(err)
-			}
-			f.Close()
-		}
-		if err := Delete(o); err != nil {
-			t.Fatal(err)
-		}
-		left, err := fs.List(o.Dir)
-		left = slices.DeleteFunc(left, func(name string) bool { return name == "LOCK" })
-		slices.Sort(left)
-		if err != nil || !slices.Equal(left, foreign) {
-			t.Errorf("left %v, %v, want %v", left, err, foreign)
 		}
 	}
 }

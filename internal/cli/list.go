@@ -19,7 +19,7 @@ var (
 	etcdGroups = []*cobra.Group{etcdKV, etcdLocks, etcdUsers, etcdCluster, etcdUtility}
 )
 
-// The groups. Programs that add commands to ctl.New rely on their IDs.
+// The groups of commands in the help.
 var (
 	GroupServer      = &Group{"server", "Servers", nil}
 	GroupKV          = &Group{"kv", "Keys and leases", etcdKV}

@@ -25,16 +25,6 @@ var linkedNames = []string{
 	lockName, stoppedName,
 }
 
-// Locate returns the directory for the files of a server: datadir.Find, or the subdirectory of etcd's layout if a
-// program called etcd starts on an unused data directory. It returns an error for data of etcd.
-func Locate(s *config.Server) (string, error) {
-	if datadir.HasEtcdData(s.DataDir) {
-		return "", etcdDataError(s.DataDir)
-	}
-	dir := memberDir(s)
-	return dir, moveRejoin(s.DataDir, dir)
-}
-
 func memberDir(s *config.Server) string {
 	dir := datadir.Find(s.DataDir)
 	if dir == s.DataDir && s.EtcdLayout && isUnused(s) {

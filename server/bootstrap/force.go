@@ -16,9 +16,6 @@ import (
 // resolve immediately.
 const forceTimeout = time.Minute
 
-// MayForce is MayContinueAlone for data whose members are unknown.
-func MayForce(ctx context.Context, o Options) error { return MayContinueAlone(ctx, o, Identity{}, nil) }
-
 // MayContinueAlone returns an error unless this member may continue alone, as --force-new-cluster requests. members
 // is the membership stored in its data.
 //

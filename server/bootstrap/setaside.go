@@ -54,13 +54,6 @@ func (d *DataDir) moveDataAside(kept, walDir string, log *slog.Logger) (err erro
 	return nil
 }
 
-// Forget sets the data of a removed member aside. Then the directory is that of a new one.
-//
-// Deprecated: use Adopt, which waits until the cluster has accepted the new member.
-func (d *DataDir) Forget() error {
-	return d.moveDataAside(newName(replacedPrefix), "", slog.New(slog.DiscardHandler))
-}
-
 // within reports whether path is dir or is below it.
 func within(dir, path string) bool {
 	dir, _ = filepath.Abs(dir)

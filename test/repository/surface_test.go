@@ -5,14 +5,13 @@ import (
 	"go/doc"
 	"go/parser"
 	"go/token"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// supported are the packages that the manual describes. Programs can import others only because releases have exported them.
+// supported are the packages that the manual describes.
 var supported = []string{"kvorum", "client", "kvorumtest"}
 
 const unsupportedNotice = "This package is not a supported API."
@@ -57,26 +56,6 @@ func topLevelNames(p *doc.Package) (names []string) {
 		names = append(names, f.Name)
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !token.IsExported(name) })
-}
-
-// Every name that a release exports must stay for good.
-func TestSurface_DoesNotGrow(t *testing.T) {
-	reference, err := os.ReadFile("../promises/testdata/reference/0.6.0/go.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	released := map[string]bool{}
-	for line := range strings.Lines(string(reference)) {
-		name, _, _ := strings.Cut(line, " ")
-		released[name] = true
-	}
-	for _, p := range unsupported(t) {
-		for _, name := range topLevelNames(p) {
-			if !released["kvorum/"+nameOf(p.ImportPath)+"."+name] {
-				t.Errorf("%s exports the new name %s: move it into an internal folder", nameOf(p.ImportPath), name)
-			}
-		}
-	}
 }
 
 func TestSurface_SaysWhatIsNotSupported(t *testing.T) {

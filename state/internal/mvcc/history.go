@@ -126,16 +126,9 @@ func (v View) Previous(e Event) ([]byte, error) {
 	return r.pair, err
 }
 
-// ChangesAt calls visit for the changes of one revision, in order, until it returns false. It
-// returns an error if the revision is not above the compacted one, also if that changes
-// meanwhile. The bytes are valid until visit returns.
-func (v View) ChangesAt(at Revision, visit func(key []byte, deleted bool, note []byte) bool) error {
-	return v.ChangesFrom(Position{Main: at}, func(_ int32, key []byte, deleted bool, note []byte) bool {
-		return visit(key, deleted, note)
-	})
-}
-
-// ChangesFrom is ChangesAt for the rest of a revision, from a position on.
+// ChangesFrom calls visit for the changes of one revision, in order and from a position on, until it returns false. It
+// returns an error if the revision is not above the compacted one, also if that changes meanwhile. The bytes are valid
+// until visit returns.
 func (v View) ChangesFrom(from Position, visit func(sub int32, key []byte, deleted bool, note []byte) bool) error {
 	at := from.Main
 	if at <= v.Compacted {

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"sync"
 	"syscall"
 	"time"
 
@@ -54,7 +53,7 @@ const TakesSettings = "takes-settings"
 // shutdown, 1 for a failure, 2 for an invalid command line.
 func Run(args []string, called string) int {
 	return process{
-		called: called, command: command(called), parse: new(sharedVariables).parse, prepare: tuning.PrepareProcess,
+		called: called, command: command(called), parse: config.Parse, prepare: tuning.PrepareProcess,
 		help: func() error { return config.Usage(os.Stdout, command(called)) },
 	}.serve(args)
 }
@@ -118,12 +117,7 @@ func (p process) serve(args []string) int {
 
 	ctx, stop := signals.UntilStopped()
 	defer stop()
-	var parsing sync.Mutex // p.parse may have state
-	parse := func(env []string) (*config.Server, []config.Note, error) {
-		parsing.Lock()
-		defer parsing.Unlock()
-		return p.parse(args, env, called)
-	}
+	parse := func(env []string) (*config.Server, []config.Note, error) { return p.parse(args, env, called) }
 	reload := reloader{
 		log: log, ready: make(chan struct{}), settings: make(chan *config.Server),
 		parse: func() (*config.Server, []config.Note, error) { return parse(os.Environ()) },

@@ -81,7 +81,7 @@ func Command(*cli.App) *cobra.Command {
 // file of environment variables that systemd reads for the server.
 func inspect(args []string) (config.Report, error) {
 	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
-		return inspectResolved(args, os.Environ(), nil)
+		return config.Inspect(args, os.Environ(), "kvorum")
 	}
 	if text, err := os.ReadFile(args[0]); err == nil { // otherwise the configuration file causes a better error
 		variables, ok, err := config.ParseVariables(args[0], text)
@@ -90,29 +90,10 @@ func inspect(args []string) (config.Report, error) {
 		}
 		if ok {
 			env := append(slices.DeleteFunc(os.Environ(), isSetting), local.UnitEnvFor(args[0])...)
-			return inspectResolved(args[1:], env, variables)
+			return config.InspectVariables(variables, args[1:], env, "kvorum")
 		}
 	}
-	return inspectResolved(append([]string{"--config-file", args[0]}, args[1:]...), os.Environ(), nil)
-}
-
-// inspectResolved treats ETCD_HOST and ETCD_JOIN as a starting server does. The file may be nil.
-func inspectResolved(args, env []string, file *config.VariablesFile) (r config.Report, err error) {
-	var warning string
-	if file == nil {
-		env, warning = serve.ResolveShared(args, env)
-		r, err = config.Inspect(args, env, "kvorum")
-	} else {
-		var all []string
-		all, warning = serve.ResolveShared(args, slices.Concat(env, file.Env))
-		file.Env = all[len(env):]
-		r, err = config.InspectVariables(file, args, env, "kvorum")
-	}
-	if warning != "" {
-		ignored := func(n config.Note) bool { return n.SharedVariable }
-		r.Notes = append(slices.DeleteFunc(r.Notes, ignored), config.Note{Level: slog.LevelWarn, Text: warning})
-	}
-	return r, err
+	return config.Inspect(append([]string{"--config-file", args[0]}, args[1:]...), os.Environ(), "kvorum")
 }
 
 func isSetting(variable string) bool {

@@ -2,25 +2,11 @@ package settings
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
-
-func TestConfigCheck_TreatsSharedVariablesAsAServerDoes(t *testing.T) {
-	t.Setenv("ETCD_JOIN", "127.0.0.7:2380")
-	for flags, want := range map[string]string{
-		"--join-token=kvj1_x": "using ETCD_JOIN",
-		"--name=m1":           "using ETCD_JOIN",
-	} {
-		r, err := inspect([]string{"--data-dir=" + t.TempDir(), flags})
-		if notes := fmt.Sprint(r.Notes); err != nil || !strings.Contains(notes, want) || strings.Contains(notes, "ignored") {
-			t.Errorf("with %s: %s, %v; want %q", flags, notes, err, want)
-		}
-	}
-}
 
 func TestConfigCommand(t *testing.T) {
 	t.Setenv("KVORUM_DATA_DIR", "/data")
