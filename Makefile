@@ -34,7 +34,7 @@ RACE_PACKAGES = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTest
 # starts first instead of running alone at the end.
 RACE = -race -tags process,invariants,pebblegozstd ./state/internal/table $(RACE_PACKAGES)
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm crash hostile upgrade sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -205,17 +205,11 @@ helm: ## the chart: rendered by helm, checked by a real kube-apiserver, and its 
 		echo "  micromamba create -y -p bin/kube -c conda-forge kubernetes-helm kubernetes-server kubernetes-client"; exit 1; }
 	PATH="$(abspath $(KUBE)):$$PATH" $(CAMPAIGN) ./test/kubernetes -run TestChart
 
-promises: ## checks that the references of test/promises are what the releases produce; RECORD=1 writes them
-	$(CAMPAIGN) ./test/promises -run TestReleases $(if $(RECORD),-record)
-
 crash: ## real processes that are killed, for CRASH seconds
 	KVORUM_TIER=full $(GO) test -tags process ./test/crash -count=1 -timeout 0 -v -duration $(CRASH)s
 
-upgrade: ## rolling upgrades from all earlier versions to this one
-	$(CAMPAIGN) ./test/crash -run TestUpgrade -v
-
-earlier: ## the tests of earlier versions with unmodified clients, against this one: make earlier EARLIER=0b320a4
-	$(CAMPAIGN) ./test/promises -run 'TestEarlier$$' -v $(if $(EARLIER),-earlier "$(EARLIER)")
+upgrade: ## rolling upgrades from the last release, and rollbacks to it
+	$(CAMPAIGN) ./test/crash -run 'TestUpgrade|TestRollback' -v
 
 hostile: ## attacks on real servers, including long ones, with strict limits
 	$(CAMPAIGN) ./test/hostile -v

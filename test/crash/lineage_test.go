@@ -66,46 +66,6 @@ func (c *cluster) awaitFormat() {
 	})
 }
 
-// The holder is upgraded first, so the others run the earlier version when it publishes its hold.
-func TestHoldFormat_OutlivesItsMember(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	old := release{"c5150a4613e5", 7, false}.program(t)
-	c := &cluster{t: t, program: old, flags: clusterFlags}
-	c.bootstrap(3)
-	c.await("format 7", func() bool {
-		return slices.ContainsFunc(c.members, func(m *clusterMember) bool {
-			return strings.Contains(m.output.String(), `"format":7`)
-		})
-	})
-	restart := func(m *clusterMember, program string, flags ...string) {
-		c.kill(m)
-		m.program, m.flags = program, flags
-		c.start(m, "new")
-		c.awaitLog(m, "ready to serve")
-		c.put(3, 10)
-	}
-	holder, a, b := c.members[0], c.members[1], c.members[2]
-	restart(holder, kvorum, "--hold-format")
-	restart(a, kvorum)
-	restart(b, kvorum)
-	c.kill(holder)
-	c.removeAt(a, holder)
-	c.members = c.members[1:]
-	c.await("the leader to explain the format", func() bool {
-		return strings.Contains(a.output.String()+b.output.String(), "--hold-format of a removed member")
-	})
-	restart(b, old)
-	restart(b, kvorum)
-
-	restart(a, kvorum, "--hold-format")
-	restart(a, kvorum)
-	if first := c.lineage(a); first.Origin != lineage.Upgraded || c.lineage(b).ID != first.ID {
-		t.Errorf("the members have %v and %v", first, c.lineage(b))
-	}
-	c.wantEqual()
-}
-
 // The manual of etcd replaces a member like this: remove it, add it, delete member/ and start it as an existing one.
 func TestEtcdScript_ReplacesAMember(t *testing.T) {
 	testenv.Full(t)

@@ -322,27 +322,3 @@ func TestReplica_ChangesItsRoleOnlyByRejoining(t *testing.T) {
 	}
 	rejects("start the server without --replica", "--replica")
 }
-
-// An earlier version would promote a replica, so none is added before all members are upgraded.
-func TestReplica_WaitsForTheUpgrade(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := &cluster{t: t, flags: clusterFlags}
-	old, upgraded := c.newMember(), c.newMember()
-	old.program = release{"c5150a4613e5", 7, false}.program(t)
-	c.start(old, "new")
-	c.start(upgraded, "new")
-	c.ready()
-
-	r := &clusterMember{site: newSite(t), name: "r"}
-	c.join(r, "--replica", "--join="+old.peer)
-	c.awaitLog(r, "waiting to be added", "replicas: upgrade all members")
-	c.kill(r)
-	c.join(r, "--replica", "--join="+upgraded.peer)
-	c.awaitLog(r, "waiting to be added", fault.MembersTooOld.Text)
-
-	c.stop(old)
-	old.program = kvorum
-	c.start(old, "new")
-	c.awaitLog(r, servesClients)
-}

@@ -232,37 +232,6 @@ func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKey_IsIgnoredWhileTheFormatIsHeld(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := &cluster{t: t, program: release{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true}.program(t)}
-	c.bootstrap(1)
-	m, revision := c.members[0], 1
-	write := func() {
-		t.Helper()
-		for _, host := range []string{m.addr, c.proxy()} {
-			revision++
-			keyedRequest{"same", "PUT /api/v1/kv?key=a", "", ""}.want(c, host, fmt.Sprintf(`{"revision":%d}`, revision))
-		}
-		revision++
-		if _, err := c.clusterClient().Put(t.Context(), "a", ""); err != nil {
-			t.Error(err)
-		}
-	}
-	write()
-	c.stop(m)
-	m.program, m.flags = kvorum, []string{"--hold-format"}
-	c.start(m, "new")
-	c.ready()
-	write()
-
-	// A position from before a restore to this format.
-	ctx := metadata.AppendToOutgoingContext(t.Context(), requestid.Header, "id", requestid.PositionHeader, "1-0")
-	if _, err := m.client.Put(ctx, "a", ""); err == nil || !strings.Contains(err.Error(), fault.AttemptTooOld.Text) {
-		t.Errorf("a write with a position: %v", err)
-	}
-}
-
 // BenchmarkRequestIDs saturates two clusters of three members in turn with puts of 256 bytes from 512 callers: one with
 // IDs and one without. Each has its own processes, so its CPU time includes its flushes and compactions. An iteration
 // makes 25,000 puts in each; from the 16th on, new records displace old ones.

@@ -17,14 +17,13 @@ import (
 type stored struct {
 	lease    clientv3.LeaseID
 	revision int64 // at which the key "history" had its first value
-	users    bool
 }
 
 // storeAll stores some of everything.
-func (c *cluster) storeAll(users bool) stored {
+func (c *cluster) storeAll() stored {
 	c.t.Helper()
 	ctx := c.t.Context()
-	s := stored{users: users}
+	var s stored
 	must := func(err error) {
 		c.t.Helper()
 		if err != nil {
@@ -43,16 +42,14 @@ func (c *cluster) storeAll(users bool) stored {
 	must(err)
 	_, err = keysV2(ctx, http.MethodPut, c.members[0], "dir/file", "value=1&ttl=1000000")
 	must(err)
-	if users {
-		_, err = c.c.RoleAdd(ctx, "app")
-		must(err)
-		_, err = c.c.RoleGrantPermission(ctx, "app", "a", "b", clientv3.PermissionType(clientv3.PermRead))
-		must(err)
-		_, err = c.c.UserAdd(ctx, "alice", "password")
-		must(err)
-		_, err = c.c.UserGrantRole(ctx, "alice", "app")
-		must(err)
-	}
+	_, err = c.c.RoleAdd(ctx, "app")
+	must(err)
+	_, err = c.c.RoleGrantPermission(ctx, "app", "a", "b", clientv3.PermissionType(clientv3.PermRead))
+	must(err)
+	_, err = c.c.UserAdd(ctx, "alice", "password")
+	must(err)
+	_, err = c.c.UserGrantRole(ctx, "alice", "app")
+	must(err)
 	return s
 }
 
@@ -68,9 +65,6 @@ func (s stored) compare(t *testing.T, m *clusterMember) {
 	}
 	if file, err := keysV2(ctx, http.MethodGet, m, "dir/file", ""); err != nil || !strings.Contains(file, `"value":"1","expiration":`) {
 		t.Errorf("%s has the file %s, %v", m.name, file, err)
-	}
-	if !s.users {
-		return
 	}
 	if u, err := m.client.UserGet(ctx, "alice"); err != nil || len(u.Roles) != 1 {
 		t.Errorf("%s has the user %v, %v", m.name, u, err)

@@ -14,11 +14,11 @@ import (
 
 // testUpgradeHold follows docs/guides/upgrade.md: it upgrades all members with --hold-format, rolls all of them back, and
 // upgrades them again without the flag. No write is lost, and only the last upgrade raises the format.
-func testUpgradeHold(t *testing.T, from release, old string) {
+func testUpgradeHold(t *testing.T, old string) {
 	flags := slices.Concat(clusterFlags, []string{"--enable-v2=true"})
 	c := &cluster{t: t, program: old, flags: flags}
 	c.bootstrap(3)
-	before := c.storeAll(true)
+	before := c.storeAll()
 
 	var written []string
 	write := func(m *clusterMember) {
@@ -62,7 +62,7 @@ func testUpgradeHold(t *testing.T, from release, old string) {
 
 	raised := fmt.Sprintf(`"raised the format of the state","format":%d`, state.Format)
 	install(kvorum, "--hold-format")
-	if from.format < state.Format {
+	if lastFormat < state.Format {
 		// The leader reports this after ten seconds of attempts to raise the format.
 		c.await("the leader to report the hold", func() bool { return logged("was started with --hold-format") })
 	}
@@ -75,7 +75,7 @@ func testUpgradeHold(t *testing.T, from release, old string) {
 	verify()
 
 	install(kvorum)
-	if from.format < state.Format {
+	if lastFormat < state.Format {
 		c.await("the new format", func() bool { return logged(raised) })
 	}
 	verify()

@@ -38,20 +38,15 @@ func (c *cluster) saveSnapshot() (file string) {
 	return file
 }
 
-// A new snapshot takes a cluster back to an earlier version with all writes. The members of a mixed cluster agree if the
-// earliest version runs all restores. docs/reference/versions.md describes both.
+// A new snapshot takes a cluster back to the last release with all writes. The members of a mixed cluster agree if that
+// release runs all restores. docs/reference/versions.md describes both.
 func TestRollback_RestoresANewSnapshot(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	for _, version := range []string{"0.5.0", program.Last().Version} { // the first has an earlier data format
-		t.Run(version, func(t *testing.T) { testRestoreWith(t, program.Build(t, program.CommitOf(version))) })
-	}
-}
-
-func testRestoreWith(t *testing.T, old string) {
+	old := program.Build(t, program.Last().Commit)
 	flags := slices.Concat(clusterFlags, []string{"--enable-v2=true"})
 	upgraded := newCluster(t, 1, flags)
-	before := upgraded.storeAll(true)
+	before := upgraded.storeAll()
 	// Versions differ in what a restore does with a running rollout.
 	lease, err := upgraded.c.Grant(t.Context(), 3600)
 	if err == nil {

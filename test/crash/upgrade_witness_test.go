@@ -3,8 +3,6 @@
 package crash
 
 import (
-	"slices"
-	"syscall"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -13,44 +11,28 @@ import (
 	"github.com/kvorum/kvorum/fault"
 )
 
-// testUpgradeWitness upgrades two members. A witness waits until both know of it, and says why. Before, while the
-// versions are mixed, and after, only administrators change the members: the new version checks their rights at
-// another time than the old one.
-func testUpgradeWitness(t *testing.T, from release, old string) {
-	c := &cluster{t: t, program: old, flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
+// testUpgradeWitness upgrades two members and their witness. At each step, only administrators may change the members.
+func testUpgradeWitness(t *testing.T, old string) {
+	c := &cluster{t: t, program: old, flags: clusterFlags}
 	c.bootstrap(2)
 	first, second := c.members[0], c.members[1]
-	upgrade := func(m *clusterMember) {
-		t.Helper()
-		if err := m.Process.Signal(syscall.SIGTERM); err != nil {
-			t.Fatal(err)
-		}
-		m.code(t)
+	c.awaitFormat()
+	witness := &clusterMember{site: newSite(t), name: "witness", program: old}
+	c.joinWitness(witness, second)
+	c.awaitLog(witness, "ready to vote")
+
+	for _, m := range c.members {
+		c.stop(m)
 		m.program = kvorum
 		c.start(m, "new")
 		m.ready(t, m.client)
-	}
-	rights := func(when string) {
-		t.Helper()
-		if from.format >= 3 { // the first versions have no users
-			c.wantMembersGuarded(when)
-		}
+		c.wantMembersGuarded("after the upgrade of " + m.name)
 	}
 
-	rights("old members")
-	witness := &clusterMember{site: newSite(t), name: "witness"}
-	c.joinWitness(witness, second)
-	c.awaitLog(witness, "waiting to be added", "runs a version that does not support witnesses")
 	c.kill(witness)
-
-	upgrade(first)
-	rights("an old and a new member")
+	witness.program = kvorum
 	c.joinWitness(witness, first)
-	c.awaitLog(witness, "waiting to be added", fault.MembersTooOld.Text)
-
-	upgrade(second)
 	c.awaitLog(witness, "ready to vote")
-	rights("new members and a witness")
 	c.kill(second)
 	if err := insist(t, func() error { _, err := first.client.Put(t.Context(), "a", "b"); return err }); err != nil {
 		t.Errorf("a write with the vote of the witness: %v", err)

@@ -3,6 +3,7 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -42,7 +43,7 @@ func newWitnessCluster(t *testing.T) (*cluster, *clusterMember) {
 }
 
 func (c *cluster) joinWitness(m, to *clusterMember) {
-	m.process = start(c.t, kvorum, "witness", "--name=witness", "--data-dir="+m.dir, "--listen-peer-urls=http://"+m.peer,
+	m.process = start(c.t, cmp.Or(m.program, kvorum), "witness", "--name=witness", "--data-dir="+m.dir, "--listen-peer-urls=http://"+m.peer,
 		"--join="+to.peer, "--heartbeat-interval=50", "--election-timeout=500")
 }
 

@@ -156,9 +156,9 @@ func TestChart(t *testing.T) {
 	k.render("tls.clients=false", "auth.enabled=false", "networkPolicy.enabled=false", "disruptionBudget.enabled=false",
 		"backup.to=s3://a/b", "backup.existingSecret=aws", "persistence.storageClass=fast", "extraArgs={--console=off}")
 
-	t.Run("an upgrade keeps the retention that the chart of 0.5.0 has stored", func(t *testing.T) {
+	t.Run("an upgrade keeps the retention that the chart of the last release has stored", func(t *testing.T) {
 		k, install := tools{t, k.env}, helm("install")
-		install[slices.Index(install, chart)] = program.Source(t, program.CommitOf("0.5.0")) + "/deploy/helm/kvorum"
+		install[slices.Index(install, chart)] = program.Source(t, program.Last().Commit) + "/deploy/helm/kvorum"
 		k.must("helm", install...)
 		k.wantCompaction("--auto-compaction-retention=72h --auto-compaction-when-full")
 		k.must("helm", "uninstall", "kvorum")

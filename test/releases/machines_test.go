@@ -135,10 +135,10 @@ func TestReports_HaveThePermissionsOfTheirFolder(t *testing.T) {
 	n.Exits(0, "No machine reports", "machines", "--user=shop:pw")
 }
 
-func TestReports_WorkWithVersion050(t *testing.T) {
+func TestReports_WorkWithTheLastRelease(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	binary := program.Build(t, program.CommitOf("0.5.0"))
+	binary := program.Build(t, program.Last().Commit)
 	c := cluster.Start(t, cluster.Options{})
 	n := c.User()
 	n.Run("put /c/a 1")

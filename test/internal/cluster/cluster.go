@@ -43,8 +43,6 @@ type Options struct {
 	Etcd         bool // the members run etcd, which has /api/v1 only behind a proxy
 	DNS          bool // members and proxies serve DNS; see User.DNS
 	Unprivileged bool // servers and the application's commands run under two accounts other than root
-
-	Release string // the version that the members of LastRelease run instead, such as "0.9.0"
 }
 
 // roundTrip is the distance between the members of a distant cluster.

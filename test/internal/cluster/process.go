@@ -3,7 +3,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,7 +149,7 @@ func (b *processes) launchMember(m *Member) run {
 	case b.c.Options.Etcd:
 		path = program.Etcd(t, "server")
 	case m.runsLastRelease:
-		path = program.Build(t, program.CommitOf(cmp.Or(b.c.Options.Release, program.Last().Version)))
+		path = program.Build(t, program.Last().Commit)
 	}
 	p := b.launchServer(path, append([]string{"etcd"}, m.Flags...))
 	p.serves = func(ctx context.Context) error {

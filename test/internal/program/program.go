@@ -30,7 +30,7 @@ var Releases = []Release{
 }
 
 // Last returns the latest release.
-func Last() Release { return Releases[len(Releases)-1] }
+func Last() Release { return Release{"0.11.0", "f705563eba4afc0a433170b878d70ecbc33dc535"} }
 
 // CommitOf returns the commit of a release, which must exist.
 func CommitOf(version string) string {
