@@ -23,16 +23,16 @@ PACKAGE = GOTOOLCHAIN=go$(shell cat .go-version) $(GO) run -C tools ./release -o
 
 # The race detector covers every package with tests, except these:
 #   - test, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
-#   - ctl, ctl/internal/bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
+#   - ctl, internal/cli/clientcmd/bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
 #   - archive takes over four minutes with it.
 #   - internal/testenv checks the signals that children inherit, and the C library reserves one of them.
 #   - The others have no concurrency.
-RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|ctl/internal/bench|kvorumtest|archive|internal/testenv|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
+RACE_EXCLUDED = test/.*|examples|cmd/kvorum|internal/cli/clientcmd|internal/cli/clientcmd/bench|kvorumtest|internal/backup/.*|internal/testenv|internal/config|internal/protocol/.*|internal/feature/release/(plan|folder)
 RACE_PACKAGES = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
 
-# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it. state/internal/table is slow, so it
+# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it. internal/server/storage/state/internal/table is slow, so it
 # starts first instead of running alone at the end.
-RACE = -race -tags process,invariants,pebblegozstd ./state/internal/table $(RACE_PACKAGES)
+RACE = -race -tags process,invariants,pebblegozstd ./internal/server/storage/state/internal/table $(RACE_PACKAGES)
 
 .PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm crash hostile upgrade sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm
 
@@ -60,7 +60,7 @@ bin/staticcheck: tools/go.mod
 
 h2spec: ## the conformance tests of HTTP/2 for package rpc
 	$(GO) build -C tools -o ../bin/h2spec github.com/summerwind/h2spec/cmd/h2spec
-	$(GO) test -count=1 ./rpc -run TestH2spec -h2spec $(CURDIR)/bin/h2spec
+	$(GO) test -count=1 ./internal/transport/rpc -run TestH2spec -h2spec $(CURDIR)/bin/h2spec
 
 test: ## the quick tier with its process tests, which needs only Go
 	$(GO) test -tags process ./...
@@ -87,7 +87,7 @@ race-compile: ## fills the build cache for race
 	CGO_ENABLED=1 $(GO) list -export -test $(RACE) >/dev/null
 
 invariants: ## the consistency checks of the store and of Pebble's file system, for the tests that race omits or shortens
-	$(GO) test -vet=off -tags invariants ./state ./state/internal/mvcc ./replica ./wal ./watch
+	$(GO) test -vet=off -tags invariants ./internal/server/storage/state ./internal/server/storage/state/internal/mvcc ./internal/server/consensus/replica ./internal/server/consensus/wal ./internal/server/storage/watch
 
 fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such as 1000x. COVER selects the code whose coverage guides it
 	@mkdir -p bin; cache=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list -m); \
@@ -101,10 +101,10 @@ fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such a
 	done
 
 proto: ## generate the Go code of our own .proto files
-	$(GO) run -C tools ./protogen $(addprefix ../,$(wildcard internal/format/*/*.proto))
+	$(GO) run -C tools ./protogen $(addprefix ../,$(wildcard internal/protocol/*/*.proto))
 
-console: ## build the web console from console/src into console/dist
-	$(GO) run -C tools ./bundle ../console/src ../console/dist
+console: ## build the web console from console/src into internal/server/api/console/dist
+	$(GO) run -C tools ./bundle ../console/src ../internal/server/api/console/dist
 
 lint: JAVAC = javac -J-XX:TieredStopAtLevel=1 --release 17 -encoding UTF-8 -Xlint:all -Werror
 lint: export PATH := $(CURDIR)/bin/python/bin:$(PATH)
@@ -187,7 +187,7 @@ compat: ## tests with unmodified clients of several versions, and comparison wit
 	@/usr/bin/python3 -c 'import etcd3' 2>/dev/null || echo "not tested: python-etcd3: apt-get install python3-etcd3"
 	@/usr/bin/python3 -c 'import etcd3gw' 2>/dev/null || echo "not tested: python-etcd3gw: apt-get install python3-etcd3gw"
 	@command -v patroni >/dev/null || echo "not tested: Patroni: apt-get install patroni postgresql python3-idna"
-	$(CAMPAIGN) ./test/compat ./ctl
+	$(CAMPAIGN) ./test/compat ./internal/cli/clientcmd
 
 etcd-releases: ## the swap, imports and standbys with etcd 3.4 to 3.7, also after restores and upgrades; builds 3.5 and later
 	@command -v etcd >/dev/null || { echo "installing Debian's etcd-server, which is 3.4"; apt-get update -q && apt-get install -qy etcd-server; }

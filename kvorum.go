@@ -37,8 +37,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/server"
 )
 
 // Config describes a server. Every field is optional.

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/base/durable"
-	"github.com/kvorum/kvorum/internal/recipe/release"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/durable"
 )
 
 // cache is the copy of a folder in FollowOptions.CacheFile.

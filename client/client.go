@@ -29,8 +29,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/connect/permission"
 )
 
 // Config is the configuration of etcd's client. Most programs set only Endpoints, TLS, Username and Password.
@@ -131,11 +131,11 @@ func failed(ctx context.Context, operation, name string, err error) error {
 }
 
 // withGrant adds the command that permits a request to its denial. It returns other errors unchanged.
-func withGrant(err error, permission string, subject grant.Subject) error {
-	if !coord.Is(err, rpctypes.ErrPermissionDenied) {
+func withGrant(err error, access string, subject permission.Subject) error {
+	if !kvstore.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
 	}
-	return fmt.Errorf("%w; to permit it: %s", err, grant.Command("kvorum", grant.AnyRole, permission, subject.Arguments("")))
+	return fmt.Errorf("%w; to permit it: %s", err, permission.GrantCommand("kvorum", permission.AnyRole, access, subject.Arguments("")))
 }
 
 func logAt(level slog.Level) func(format string, args ...any) {

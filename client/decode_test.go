@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/folder"
 )
 
 type database struct {

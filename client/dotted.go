@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/folder"
 )
 
 // A name with a dot is either a setting of a properties file, as server.port is, or a file for another program, as hosts.allow

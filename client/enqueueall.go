@@ -7,9 +7,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/format/queuepb"
-	queues "github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/worker"
+	queues "github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/queue/worker"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 )
 
 // NewJob is a job for [Client.EnqueueAll].

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
+	"github.com/kvorum/kvorum/internal/system/timeparse"
+	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
 )
 
 // NewFromEnv is [New] with these environment variables of the command-line client:
@@ -67,7 +67,7 @@ func duration(name string, otherwise time.Duration) (time.Duration, error) {
 	if text == "" {
 		return otherwise, nil
 	}
-	d, err := when.ParseDuration(text)
+	d, err := timeparse.ParseDuration(text)
 	if err != nil || d <= 0 {
 		return 0, fmt.Errorf("%s must be a positive duration such as 5s, not %q", full, text)
 	}

@@ -12,10 +12,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/grant"
-	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/connect/permission"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // FollowOptions configures [Follow]. A nil pointer selects the defaults.
@@ -127,7 +127,7 @@ func (f *Folder[T]) awaitValue(ctx context.Context) error {
 	for late := time.After(cacheDelay); ; {
 		select {
 		case err := <-f.started:
-			if (errors.As(err, new(rejection)) || coord.NeedsLogin(err)) && f.startFromCache(ctx) {
+			if (errors.As(err, new(rejection)) || kvstore.NeedsLogin(err)) && f.startFromCache(ctx) {
 				return nil
 			}
 			return err
@@ -298,7 +298,7 @@ func (f *Folder[T]) withheld(err error) {
 }
 
 func (f *Folder[T]) failed(err error) {
-	if coord.NeedsLogin(err) {
+	if kvstore.NeedsLogin(err) {
 		f.start(err)
 	}
 	f.warn("cannot follow a folder or report on it; retrying", err)
@@ -309,13 +309,13 @@ func (f *Folder[T]) explain(err error) error {
 	if errors.As(err, new(rejection)) { // it is the program's own error
 		return err
 	}
-	return withGrant(err, grant.Read, grant.Prefix(f.prefix))
+	return withGrant(err, permission.Read, permission.PrefixSubject(f.prefix))
 }
 
 // warn logs a problem unless it is the same as the last one. A denial is an error, because it lasts until someone acts.
 func (f *Folder[T]) warn(message string, err error) {
 	level := slog.LevelWarn
-	if coord.Denied(err) {
+	if kvstore.Denied(err) {
 		level = slog.LevelError
 	}
 	if f.warned.Swap(err.Error()) != err.Error() {

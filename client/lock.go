@@ -11,10 +11,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/recipe/lock"
-	"github.com/kvorum/kvorum/internal/recipe/tenure"
+	"github.com/kvorum/kvorum/internal/connect/tenure"
+	"github.com/kvorum/kvorum/internal/feature/lock"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/permission"
-	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
+	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
 )
 
 // login is what a Config says about the user of a client.

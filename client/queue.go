@@ -8,11 +8,11 @@ import (
 	"os"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/grant"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
-	queues "github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/tenure"
-	"github.com/kvorum/kvorum/internal/recipe/worker"
+	"github.com/kvorum/kvorum/internal/connect/permission"
+	"github.com/kvorum/kvorum/internal/connect/tenure"
+	queues "github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/queue/worker"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 )
 
 // EnqueueOptions configures [Client.Enqueue]. A nil pointer selects the defaults.
@@ -96,5 +96,5 @@ func (c *Client) Work(ctx context.Context, queue string, handle func(context.Con
 		err := handle(claimed, Job{ID: j.ID, Attempt: int(j.Attempt), Body: j.Body})
 		return worker.Result{Failure: err, Interrupted: err != nil && ctx.Err() != nil}
 	}
-	return withGrant(failed(ctx, "work on", queue, w.Run(ctx)), grant.ReadWrite, queues.Subject(queue))
+	return withGrant(failed(ctx, "work on", queue, w.Run(ctx)), permission.ReadWrite, queues.Subject(queue))
 }

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/grant"
-	"github.com/kvorum/kvorum/internal/recipe/registrar"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/connect/permission"
+	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/feature/services/registrar"
 )
 
 // Instance is an instance of a service. The defaults apply to [Client.Register].
@@ -54,7 +54,7 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 	r := &Registration{agent: registrar.Start(c.conn, registrar.Options{
 		Registration: wanted, Logf: logAt(slog.LevelInfo), KeepTrying: true,
 		Rejected: func(err error) {
-			err = withGrant(err, grant.ReadWrite, services.Subject(service))
+			err = withGrant(err, permission.ReadWrite, services.Subject(service))
 			slog.Error("kvorum: the registration was rejected; retrying", "service", service, "id", wanted.ID, "error", err)
 		},
 	})}
@@ -66,7 +66,7 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 	}
 	if err != nil {
 		r.agent.Stop()
-		return nil, withGrant(failed(ctx, "register", service, err), grant.ReadWrite, services.Subject(service))
+		return nil, withGrant(failed(ctx, "register", service, err), permission.ReadWrite, services.Subject(service))
 	}
 	return r, nil
 }

@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/view"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/feature/services"
 )
 
 // ErrNoInstance is the error of [Client.Pick] if no instance should get traffic.
@@ -122,12 +122,12 @@ func (r *resolver) follow(ctx context.Context, c *Client, service string) {
 	}
 	o.Failed = func(err error) error {
 		switch {
-		case coord.NeedsLogin(err) && !lastUsed.IsZero():
+		case kvstore.NeedsLogin(err) && !lastUsed.IsZero():
 			if !warned {
 				slog.Warn("kvorum: cannot log in; using the last known instances", "service", service, "error", err)
 			}
 			warned = true
-		case coord.Denied(err):
+		case kvstore.Denied(err):
 			return err
 		}
 		return nil

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -38,12 +38,12 @@ func TestCommands_ExplainQuotasAndSuspensions(t *testing.T) {
 		{"alice", "auth can alice write /app/b", 0, "yes, by role app"},
 	} {
 		var out bytes.Buffer
-		root := ctl.New("kvorum")
+		root := clientcmd.New("kvorum")
 		root.SetOut(&out)
 		root.SetErr(&out)
 		root.SetArgs(append(strings.Fields(step.line),
 			"--dial-timeout=1m", "--command-timeout=1m", "--endpoints="+url, "--user="+step.user+":p"))
-		if code := ctl.Run(t.Context(), root); code != step.code || !strings.Contains(out.String(), step.text) {
+		if code := clientcmd.Run(t.Context(), root); code != step.code || !strings.Contains(out.String(), step.text) {
 			t.Errorf("%s: exit code %d, want %d and %q:\n%s", step.line, code, step.code, step.text, &out)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"

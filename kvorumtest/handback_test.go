@@ -12,10 +12,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/proxy"
 )
 
 // failedPuts sends 100 puts a second for 12 s, each with a deadline of 5 s, and returns how many fail. It calls

@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/devcluster"
+	"github.com/kvorum/kvorum/internal/monitoring/logging"
 )
 
 // Cluster is a cluster that ends with its test. Its members are numbered from 0. Its

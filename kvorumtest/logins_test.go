@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -30,8 +30,8 @@ func enableAuth(ctx context.Context, t *testing.T, c *kvorumtest.Cluster) {
 // A stream whose token is rejected logs in again, and repeats its requests. It does not outlive a new password.
 func TestWithPassword_RenewsTheTokenOfAStream(t *testing.T) {
 	c, ctx := kvorumtest.Start(t, 1, "--bcrypt-cost=4"), within(t, testTimeout)
-	conn := coord.WithPassword(c.Client().ActiveConnection(), "root", "password")
-	store := coord.NewStore(conn)
+	conn := kvstore.WithPassword(c.Client().ActiveConnection(), "root", "password")
+	store := kvstore.NewStore(conn)
 	lease, err := store.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestWithPassword_RenewsTheTokenOfAStream(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, key := range []string{"a", "b"} {
-			create := &pb.WatchRequest_CreateRequest{CreateRequest: kv.Deletion(key)}
+			create := &pb.WatchRequest_CreateRequest{CreateRequest: txn.Deletion(key)}
 			if err := stream.Send(&pb.WatchRequest{RequestUnion: create}); err != nil {
 				t.Fatal(err)
 			}
@@ -67,11 +67,11 @@ func TestWithPassword_RenewsTheTokenOfAStream(t *testing.T) {
 	setPassword("password")
 	watch()
 	setPassword("password")
-	if ttl, err := kv.KeepAlive(ctx, store, lease.ID); err != nil || ttl == 0 {
+	if ttl, err := txn.KeepAlive(ctx, store, lease.ID); err != nil || ttl == 0 {
 		t.Fatalf("keep-alive: %v, %v", ttl, err)
 	}
 	setPassword("another")
-	if _, err := kv.KeepAlive(ctx, store, lease.ID); !coord.Is(err, rpctypes.ErrAuthFailed) {
+	if _, err := txn.KeepAlive(ctx, store, lease.ID); !kvstore.Is(err, rpctypes.ErrAuthFailed) {
 		t.Errorf("keep-alive with the old password: %v", err)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
+	"github.com/kvorum/kvorum/internal/protocol/lockpb"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -28,11 +28,11 @@ func command(t *testing.T, endpoint, line string) string {
 	var out bytes.Buffer
 	wait.For(t, line, func() bool {
 		out.Reset()
-		root := ctl.New("kvorum")
+		root := clientcmd.New("kvorum")
 		root.SetOut(&out)
 		root.SetErr(&out)
 		root.SetArgs(strings.Fields("--dial-timeout=30s --endpoints=" + endpoint + " " + line))
-		code := ctl.Run(t.Context(), root)
+		code := clientcmd.Run(t.Context(), root)
 		t.Logf("kvorum %s\n%s", line, &out)
 		return code == 0
 	})

@@ -17,11 +17,11 @@ import (
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/monitoring/tracing"
+	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/wait"
-	"github.com/kvorum/kvorum/tracing"
 )
 
 // spanCollector receives spans as any OpenTelemetry collector does.

@@ -5,7 +5,7 @@ import react from 'eslint-plugin-react';
 import exempt from './exempt.json' with { type: 'json' };
 
 export default [
-  { ignores: [...exempt, 'console/dist/', 'console/src/vendor/'] },
+  { ignores: [...exempt, 'internal/server/api/console/dist/', 'console/src/vendor/'] },
   {
     files: ['**/*.{js,jsx,mjs,cjs}'],
     languageOptions: { globals: globals.browser, parserOptions: { ecmaFeatures: { jsx: true } } },

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/internal/base/when"
+	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
 
 // The tests of this file check conventions for all commands, which they take from the command tree.
@@ -64,7 +64,7 @@ func TestGrammar_AllDurationsAcceptSecondsAndDays(t *testing.T) {
 func TestGrammar_AllPointsInTimeHaveOneSyntax(t *testing.T) {
 	for name, cmd := range leaves(newRoot()) {
 		for _, flag := range []string{"at", "from", "to", "until"} {
-			if f := cmd.Flags().Lookup(flag); f != nil && !strings.HasSuffix(f.Usage, when.PointHelp) {
+			if f := cmd.Flags().Lookup(flag); f != nil && !strings.HasSuffix(f.Usage, timeparse.PointHelp) {
 				t.Errorf("%s --%s: %s", name, flag, f.Usage)
 			}
 		}

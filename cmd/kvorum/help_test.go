@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
 )
 
 func execute(t *testing.T, root *cobra.Command, line string) (code int, stdout, stderr string) {
@@ -17,7 +17,7 @@ func execute(t *testing.T, root *cobra.Command, line string) (code int, stdout, 
 	root.SetArgs(strings.Fields(line))
 	root.SetOut(&out)
 	root.SetErr(&errs)
-	return ctl.Run(t.Context(), root), out.String(), errs.String()
+	return clientcmd.Run(t.Context(), root), out.String(), errs.String()
 }
 
 func TestHelp_BeginsWithCommonCommands(t *testing.T) {
@@ -48,7 +48,7 @@ func TestHelp_BeginsWithCommonCommands(t *testing.T) {
 }
 
 func TestHelp_ListsCommandsThatAProgramAdds(t *testing.T) {
-	root := ctl.New("tool")
+	root := clientcmd.New("tool")
 	root.AddGroup(&cobra.Group{ID: "own", Title: "Own:"})
 	for name, group := range map[string]string{"first": "own", "second": "kv", "third": ""} {
 		root.AddCommand(&cobra.Command{Use: name, GroupID: group, Run: func(*cobra.Command, []string) {}})

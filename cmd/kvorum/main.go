@@ -13,17 +13,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/access"
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/man"
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/proxies"
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/recovery"
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
-	"github.com/kvorum/kvorum/cmd/kvorum/internal/settings"
-	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/base/signals"
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/access"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/local"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/man"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/proxies"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/recovery"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/serve"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/settings"
+	"github.com/kvorum/kvorum/internal/server"
+	"github.com/kvorum/kvorum/internal/system/signals"
 )
 
 func main() {
@@ -34,13 +34,13 @@ func main() {
 			os.Exit(proxies.RunEtcdCommand(os.Args[1:]))
 		}
 		os.Exit(serve.Run(os.Args[1:], called))
-	case ctl.Etcdctl, ctl.Etcdutl:
-		if called == ctl.Etcdctl && ctl.WantsV2() {
-			os.Exit(run(ctl.NewV2(local.CAFiles()...)))
+	case clientcmd.Etcdctl, clientcmd.Etcdutl:
+		if called == clientcmd.Etcdctl && clientcmd.WantsV2() {
+			os.Exit(run(clientcmd.NewV2(local.CAFiles()...)))
 		}
-		root := ctl.New(called, local.CAFiles()...)
-		ctl.AddRestore(root, recovery.RestoreSnapshotForEtcd)
-		ctl.AddDefragment(root, server.Defragment)
+		root := clientcmd.New(called, local.CAFiles()...)
+		clientcmd.AddRestore(root, recovery.RestoreSnapshotForEtcd)
+		clientcmd.AddDefragment(root, server.Defragment)
 		os.Exit(run(root))
 	}
 
@@ -49,7 +49,7 @@ func main() {
 
 // newRoot returns the command kvorum.
 func newRoot() *cobra.Command {
-	root := ctl.New("kvorum", local.CAFiles()...)
+	root := clientcmd.New("kvorum", local.CAFiles()...)
 	root.Short = "A strongly consistent key-value store that speaks etcd's API"
 
 	a := cli.Of(root)
@@ -65,7 +65,7 @@ func newRoot() *cobra.Command {
 	return root
 }
 
-// entries lists the top-level commands that need the code of the server. Package ctl lists the others.
+// entries lists the top-level commands that need the code of the server. Package clientcmd lists the others.
 var entries = []cli.Entry{
 	{New: serve.DevCommand, Group: cli.GroupServer, Places: cli.InKvorum | cli.Common},
 	{New: serve.ServerCommand, Group: cli.GroupServer, Places: cli.InKvorum | cli.Common},
@@ -90,5 +90,5 @@ var entries = []cli.Entry{
 func run(root *cobra.Command) int {
 	ctx, stop := signals.UntilStopped()
 	defer stop()
-	return ctl.Run(ctx, root)
+	return clientcmd.Run(ctx, root)
 }

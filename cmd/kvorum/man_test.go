@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/config"
 )
 
 func TestManPages_DescribeAllCommandsAndFlags(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/internal/backup/etcdfile"
 )
 
 // expect runs a command line, whose output and errors must contain a text.

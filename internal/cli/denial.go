@@ -9,16 +9,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/connect/permission"
+	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
 // IsDenial reports whether a request has failed because its user lacks a permission.
-func IsDenial(err error) bool { return coord.Is(err, rpctypes.ErrPermissionDenied) }
+func IsDenial(err error) bool { return kvstore.Is(err, rpctypes.ErrPermissionDenied) }
 
 // addGrants adds to the failure of a denied request how to grant what the command needs. A command with sessions for two
 // clusters gets the grants of both.
@@ -47,7 +47,7 @@ func (s *Session) Grants(ctx context.Context, needs ...rights.Need) (advice []st
 		held, _ = rights.HeldBy(ctx, pb.NewAuthClient(s.Store.Conn), user)
 	}
 	for _, need := range held.Missing(needs) {
-		advice = append(advice, need.Advice(s.program(), user, grant.OnlyRole(held.Roles)))
+		advice = append(advice, need.Advice(s.program(), user, permission.OnlyRole(held.Roles)))
 	}
 	return advice
 }

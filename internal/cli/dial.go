@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 )
 
 // errRefused is returned if all endpoints refuse connections.

@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/internal/base/when"
+	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
 
-// extendDurations lets the flags for durations of a command and its subcommands accept all that when.ParseDuration does.
+// extendDurations lets the flags for durations of a command and its subcommands accept all that timeparse.ParseDuration does.
 // Commands therefore declare ordinary flags, and none can be forgotten.
 func extendDurations(cmd *cobra.Command) {
 	extend := func(f *pflag.Flag) {
@@ -37,11 +37,11 @@ func (f anyDuration) Set(text string) error {
 	if err == nil {
 		return nil
 	}
-	if d, invalid := when.ParseDuration(text); invalid == nil {
+	if d, invalid := timeparse.ParseDuration(text); invalid == nil {
 		return f.Value.Set(d.String())
 	}
 	if strings.HasPrefix(err.Error(), "time: ") { // Go's error names no remedy
-		return errors.New("must be " + when.DurationHelp)
+		return errors.New("must be " + timeparse.DurationHelp)
 	}
 	return err
 }

@@ -15,8 +15,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
 )
 
 // Explain adds an exit code and, if there is a remedy, a hint to the error of a request. It returns a failure unchanged.
@@ -79,7 +79,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 		if oldest := a.oldestRevision(ctx, cfg); oldest > 0 {
 			f.Hint = fmt.Sprintf("For the oldest state in the history, replace the time with this revision: %d\n%s", oldest, OlderStateHint)
 		}
-	case coord.Is(err, rpctypes.ErrTooManyRequests):
+	case kvstore.Is(err, rpctypes.ErrTooManyRequests):
 		f.Hint = "The server is overloaded: retry later. To see the busiest clients: kvorum top"
 		if cfg.Username != "" {
 			f.Hint = failedLoginsHint + "\nOtherwise the server is overloaded: retry later."
@@ -120,7 +120,7 @@ func asFailure(err error) *exit.Failure {
 	if f, ok := errors.AsType[*exit.Failure](err); ok {
 		return f
 	}
-	if rejected, ok := errors.AsType[*coord.Error](err); ok {
+	if rejected, ok := errors.AsType[*kvstore.Error](err); ok {
 		return &exit.Failure{Code: exitOfStatus(rejected.Status), Err: err}
 	}
 	if response, ok := errors.AsType[*apiclient.Error](err); ok && response.Message == "" {
@@ -244,7 +244,7 @@ func ReasonOf(rejected error) error {
 	if rejected == nil {
 		return nil
 	}
-	reason := coord.ParseCancelReason(rejected.Error())
+	reason := kvstore.ParseCancelReason(rejected.Error())
 	if known := rpctypes.Error(errors.New(reason.Message())); errors.As(known, new(rpctypes.EtcdError)) {
 		return known
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
+	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
 )
 
 // DefaultEndpoint is the default of --endpoints.

@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 )
 
 // Health is a member's response to GET /health. It is zero if the server has sent anything else.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/backup/archive"
 )
 
 // Hooks connect client commands to the code and files of a server, which they must not use themselves. The program sets

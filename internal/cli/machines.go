@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/connect/grant"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/connect/permission"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
 )
 
 // Machines returns a client for the reports of sync.
@@ -35,5 +35,5 @@ func (s *Session) grantedReports(ctx context.Context) (folders []string, err err
 
 // ReportGrantCommand is GrantCommand for the permission to send a report.
 func (s *Session) ReportGrantCommand(r machines.Report) string {
-	return grant.Command(s.program(), grant.AnyRole, grant.ReadWrite, r.Subject().Arguments(""))
+	return permission.GrantCommand(s.program(), permission.AnyRole, permission.ReadWrite, r.Subject().Arguments(""))
 }

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 )
 
 // ProbeTimeout bounds each step of a probe. It is short because the request has

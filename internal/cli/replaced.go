@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A watch resumes on whichever cluster responds at its endpoints. If that was restored or bootstrapped again, the

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/monitoring/logging"
 )
 
 // Run executes root, prints its error, if any, and returns the exit code.

@@ -13,8 +13,8 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 )
 
 // Session is the client of a command, and the connections behind it. Its Timeout is --command-timeout.
@@ -59,7 +59,7 @@ func (s *Session) Explain(ctx context.Context, err error) *exit.Failure {
 		if failover.Misdirected(response) { // a standby's status is 400 up to version 0.9, and 503 since
 			f.Code = exit.BadArgs
 		}
-	case s.options.lazy && !responded && !coord.Denied(err):
+	case s.options.lazy && !responded && !kvstore.Denied(err):
 		f = &exit.Failure{Code: exit.Error, Err: libraryError(err)}
 	default:
 		f = s.app.Explain(ctx, s.Config, err)

@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/format/subject"
-	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 )
 
 const noSpaceHint = `The store accepts only reads and deletes: it has reached its quota, or disks are almost full. To see which: kvorum doctor
@@ -54,7 +54,7 @@ func quotaHint(quotas apiclient.Quotas) string {
 	var full []string
 	for _, q := range quotas.Prefixes {
 		needed := uint64(1)
-		if subject.InQueues(q.Name()) {
+		if keyspace.InQueues(q.Name()) {
 			needed = keysOfJob // with its body, ID and delay
 		}
 		if q.KeysMax > 0 && q.Keys+needed > q.KeysMax && len(full) < namedMax {

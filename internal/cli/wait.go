@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/when"
+	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
 
 // Wait is a flag for a duration, a number of seconds, or "forever".
@@ -30,7 +30,7 @@ func (w *Wait) String() string {
 
 // Set implements pflag.Value.
 func (w *Wait) Set(text string) error {
-	d, err := when.ParseDuration(text)
+	d, err := timeparse.ParseDuration(text)
 	if text == "forever" {
 		d, err = time.Duration(Forever), nil
 	}

@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/internal/server"
 )
 
 // Cluster is a cluster whose initial members run in this process.

@@ -334,7 +334,7 @@ func (s *server) remove() {
 	}
 }
 
-// run calls load.Run with this server. Any wrong response is an error.
+// run calls bench.runLoad with this server. Any wrong response is an error.
 func (s *server) run(ctx context.Context, l load.Load, o load.Options) (*load.Result, error) {
 	result, err := load.Run(ctx, l, s.at(o))
 	if err == nil {

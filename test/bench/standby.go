@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 )
 
 const (

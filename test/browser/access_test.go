@@ -9,12 +9,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/lock"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/release"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/lock"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -25,7 +25,7 @@ func TestAccess_ShowsASuspension(t *testing.T) {
 	url := cluster.Endpoints()[0]
 	api := apiclient.New(apiclient.Options{
 		Endpoints: []apiclient.Endpoint{{Network: "tcp", Address: strings.TrimPrefix(url, "http://")}},
-		Login:     coord.NewLogin("root", "rootpw"),
+		Login:     kvstore.NewLogin("root", "rootpw"),
 	})
 	defer api.Close()
 	wait.For(t, "the suspension", func() bool {
@@ -90,7 +90,7 @@ func TestAccess_ANewRoleHasOnlyTheChosenGrant(t *testing.T) {
 	p.click("Create")
 	wantGrants("empty", nil)
 
-	below := func(prefix string) keys { return keys{prefix, coord.PrefixEnd(prefix)} }
+	below := func(prefix string) keys { return keys{prefix, kvstore.PrefixEnd(prefix)} }
 	from, to := services.Range("pay-db")
 	entries, clients := lock.Prefixes("backup")
 	for _, tt := range []struct {

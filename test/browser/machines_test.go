@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -15,7 +15,7 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)
 	p := open(t, cluster.Endpoints()[0], "#/machines")
 	p.sees("No machine reports its configuration.")
-	store := coord.NewStore(cluster.Client().ActiveConnection())
+	store := kvstore.NewStore(cluster.Client().ActiveConnection())
 	applied := put(t, cluster.Client(), "/c/limit", "good value")
 	seen := put(t, cluster.Client(), "/c/limit", "bad value")
 	var heartbeats sync.WaitGroup

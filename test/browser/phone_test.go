@@ -8,8 +8,8 @@ import (
 	"github.com/chromedp/chromedp"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -47,7 +47,7 @@ func failApplications(t *testing.T, p *page, c *clientv3.Client) {
 		p.call("PUT", fmt.Sprintf("services/%s/%s?addr=10.0.0.1:80&ttl=600&tag=%[2]s&meta=a=%[2]s&failing=%[2]s", name, longName), nil)
 	}
 	// The report of a machine, with a TTL that outlasts the test.
-	_, err := services.Heartbeat(t.Context(), coord.NewStore(c.ActiveConnection()), &services.Registration{
+	_, err := services.Heartbeat(t.Context(), kvstore.NewStore(c.ActiveConnection()), &services.Registration{
 		Service: "kvorum-sync", ID: "web1", Weight: 1, TTL: 10 * testTimeout, Failing: "unexpected <b>",
 		Meta: map[string]string{"machine": "web1", "target": "/etc/" + longName, "prefix-0": `"/config/"`},
 	})

@@ -12,14 +12,14 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/plan"
-	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
 func shopOf(c *clientv3.Client) release.Folder {
-	return release.Folder{Store: coord.NewStore(c.ActiveConnection()), Prefix: "/shop/", Timeout: time.Minute}
+	return release.Folder{Store: kvstore.NewStore(c.ActiveConnection()), Prefix: "/shop/", Timeout: time.Minute}
 }
 
 // addRelease publishes a release of /shop/ that adds a key.

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	releases "github.com/kvorum/kvorum/internal/recipe/release"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	releases "github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/services"
 )
 
 // A call is a command of a driver, and whether its arguments are valid.

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/system/buildinfo"
 )
 
-var version = strings.TrimPrefix(build.Release, "v")
+var version = strings.TrimPrefix(buildinfo.Release, "v")
 
 func read(t *testing.T, name string) string {
 	t.Helper()

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"

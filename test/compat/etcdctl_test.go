@@ -18,10 +18,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
+	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/proxytest"
-	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -51,7 +51,7 @@ func TestEtcdctl34(t *testing.T) {
 	}
 }
 
-// TestOwnEtcdctl checks that package ctl, called as etcdctl, prints the same as
+// TestOwnEtcdctl checks that package clientcmd, called as etcdctl, prints the same as
 // etcdctl 3.7.
 func TestOwnEtcdctl(t *testing.T) {
 	testenv.Full(t)
@@ -87,17 +87,17 @@ func TestEtcdctlThroughAProxy(t *testing.T) {
 	}
 }
 
-// ownDifferences are command lines that etcdctl rejects, with what package ctl prints for them. They
+// ownDifferences are command lines that etcdctl rejects, with what package clientcmd prints for them. They
 // worked in version 0.1.0, so they must keep working.
 var ownDifferences = map[string]*regexp.Regexp{
 	`get "" --prefix --count-only`:         regexp.MustCompile(`^3\n$`),
 	`get "" --prefix --count-only -w json`: regexp.MustCompile(`"count":3\b`),
 }
 
-// envSelf makes this test binary run package ctl as etcdctl.
+// envSelf makes this test binary run package clientcmd as etcdctl.
 const envSelf = "TEST_PLAYS_ETCDCTL"
 
-func beEtcdctl() int { return ctl.Run(context.Background(), ctl.New(ctl.Etcdctl)) }
+func beEtcdctl() int { return clientcmd.Run(context.Background(), clientcmd.New(clientcmd.Etcdctl)) }
 
 func etcdctl37(t *testing.T) string {
 	if *etcdctlFlag != "" {

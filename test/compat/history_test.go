@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
 
 // isHistoryField reports whether a message is a status whose only unknown field is the history ID, which kvorum adds.

@@ -51,5 +51,5 @@ func record(t *testing.T, etcd *process.Server, contents any) {
 	want(t, zip.Close())
 	version := regexp.MustCompile(`\d\.?\d$`).FindString(t.Name())
 	name := "etcd" + strings.ReplaceAll(version, ".", "")
-	want(t, os.WriteFile("../../server/etcdimport/testdata/"+name+".tar.gz", packed.Bytes(), 0o644))
+	want(t, os.WriteFile("../../internal/server/etcdimport/testdata/"+name+".tar.gz", packed.Bytes(), 0o644))
 }

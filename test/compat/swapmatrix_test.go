@@ -21,9 +21,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/datadir"
-	"github.com/kvorum/kvorum/internal/base/host"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/datadir"
+	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/testenv"
 	builds "github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"

@@ -358,7 +358,7 @@ func TestStart_RefusesALogThatLostItsEnd(t *testing.T) {
 	wait.For(t, "the idle log to record its end", func() bool {
 		log, _ := os.ReadFile(filepath.Join(original.dir, segment))
 		floor, _ := os.ReadFile(filepath.Join(original.dir, "synced"))
-		// See wal/FORMAT.md: the last frame is a mark, which has the position after that of the floor.
+		// See internal/server/consensus/wal/FORMAT.md: the last frame is a mark, which has the position after that of the floor.
 		mark := len(bytes.TrimRight(log, "\x00")) - 45
 		return len(floor) > 24 && log[mark+44] == 2 && log[mark+16] == floor[16]+1 &&
 			bytes.Contains(log, []byte(all[99].key))

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/system/shell"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 

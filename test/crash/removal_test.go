@@ -11,9 +11,9 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/consensus/peer"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/peer"
 )
 
 // A new member claims that an existing one was removed. The existing member

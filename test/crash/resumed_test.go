@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/test/internal/network"
 )
 

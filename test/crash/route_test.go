@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	clusterclient "github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )

@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	clusterclient "github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"

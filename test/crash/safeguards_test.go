@@ -18,14 +18,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/bootstrap"
+	"github.com/kvorum/kvorum/internal/server/consensus/peer"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/consensus/wal"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/peer"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/server/bootstrap"
-	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/wait"
-	"github.com/kvorum/kvorum/wal"
 )
 
 // These tests show that safeguards which have tests in their own packages are active in a server.

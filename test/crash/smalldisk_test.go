@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // testUpgradeHold follows docs/guides/upgrade.md: it upgrades all members with --hold-format, rolls all of them back, and

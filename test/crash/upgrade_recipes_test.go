@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	clusterclient "github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // useQueueAndLock gives each member a producer, a worker and a contender for one lock, so that requests pass between all

@@ -14,8 +14,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 

@@ -15,9 +15,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/internal/program"

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/certificate"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/certificate"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )

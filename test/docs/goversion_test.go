@@ -20,8 +20,8 @@ func TestTestedGo_IsTheSameEverywhere(t *testing.T) {
 		"README.zh-CN.md":             fmt.Sprintf("[Go 1.%d]", minor),
 		"docs/reference/go-client.md": fmt.Sprintf("[Go 1.%d]", minor),
 		"docs/guides/install.md":      fmt.Sprintf("tested with Go 1.%d.%d,", minor, patch),
-		"wal/diskthread_linux.go":     fmt.Sprintf(" && !go1.%d\n", minor+1),
-		"wal/diskthread_other.go":     fmt.Sprintf(" || go1.%d\n", minor+1),
+		"internal/server/consensus/wal/diskthread_linux.go": fmt.Sprintf(" && !go1.%d\n", minor+1),
+		"internal/server/consensus/wal/diskthread_other.go": fmt.Sprintf(" || go1.%d\n", minor+1),
 	} {
 		if !strings.Contains(read(t, "../../"+name), want) {
 			t.Errorf("%s lacks %q", name, want)

@@ -23,7 +23,7 @@ import (
 type limit struct{ section, what, value, flag, metric string }
 
 // limitDocuments have tables of limits: the manual those that users meet, and the designs the others.
-var limitDocuments = []string{"docs/reference/limits.md", "api/DESIGN.md", "rpc/DESIGN.md", "peer/PROTOCOL.md", "docs/decisions/0017-proxy.md"}
+var limitDocuments = []string{"docs/reference/limits.md", "internal/server/api/DESIGN.md", "internal/transport/rpc/DESIGN.md", "internal/server/consensus/peer/PROTOCOL.md", "docs/decisions/0017-proxy.md"}
 
 func limits(t *testing.T) (all []limit) {
 	t.Helper()

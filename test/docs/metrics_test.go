@@ -111,7 +111,7 @@ func registeredMetrics(t *testing.T) (all []documentedMetric) {
 		}
 		for node := range ast.Preorder(file) {
 			if m, ok := registration(node); ok {
-				m.proxy = strings.HasPrefix(name, "proxy/")
+				m.proxy = strings.HasPrefix(name, "internal/proxy/")
 				all = append(all, m)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/system/netaddr"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -34,7 +34,7 @@ var notRun = []omission{
 	{"kvorum member remove", "needs several members"},
 	{"kvorum cert rotate --join", "needs several members; test/crash rotates a CA with the printed commands"},
 	{"kvorum follow", "needs a cluster that follows another one"},
-	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
+	{"kvorum import", "needs the data of an etcd; internal/server/etcdimport has some"},
 	{"kvorum recover", "needs the data of stopped members"},
 	{"kvorum restore --", "needs backups of the time or revision in the document"},
 	{"curl --cacert", "needs a secured cluster; TestGuides gives curl these arguments"},
@@ -193,7 +193,7 @@ var (
 // URL whose host is not a loopback address. Other example addresses, such as those of instances, are only stored.
 func foreignAddress(command string) string {
 	for _, u := range urlHost.FindAllString(command, -1) {
-		if !loopback.Only(u) {
+		if !netaddr.OnlyLoopback(u) {
 			return u
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 

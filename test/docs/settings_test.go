@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
 var update = flag.Bool("update", false, "write the generated parts of the documents")

@@ -18,10 +18,10 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// These speak the protocol of the peer port as peer/PROTOCOL.md describes it,
+// These speak the protocol of the peer port as internal/server/consensus/peer/PROTOCOL.md describes it,
 // without its rules.
 
-// This file implements the protocol in peer/PROTOCOL.md without its rules.
+// This file implements the protocol in internal/server/consensus/peer/PROTOCOL.md without its rules.
 const magic = "\x8bkvpr\r\n\x00"
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

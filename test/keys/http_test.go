@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -145,7 +145,7 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 				"PUT fenced?key=f&fence=" + held.Fence, "GET queues/a", "POST queues/b", "POST queues/c/take",
 				"PUT kv?key=-k", "DELETE kv?key=d", "GET kv?key=missing", "GET folder?prefix=/config/",
 			} {
-				var denial coord.ErrorBody
+				var denial kvstore.ErrorBody
 				must(t, json.Unmarshal([]byte(n.As("ann").Want(request, "", 403, "").Body), &denial))
 				if denial.Error != "etcdserver: permission denied" || len(denial.Grants) == 0 {
 					t.Fatalf("%s: %+v", request, denial)

@@ -23,7 +23,7 @@ import (
 	"go.uber.org/zap"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/system/buildinfo"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/internal/program"
@@ -44,8 +44,8 @@ func TestChart_HasTheVersionOfTheSource(t *testing.T) {
 	if err := errors.Join(err, yaml.Unmarshal(text, &metadata)); err != nil {
 		t.Fatal(err)
 	}
-	if metadata.AppVersion != build.Release || "v"+metadata.Version != build.Release {
-		t.Errorf("the chart is %+v, the source %s", metadata, build.Release)
+	if metadata.AppVersion != buildinfo.Release || "v"+metadata.Version != buildinfo.Release {
+		t.Errorf("the chart is %+v, the source %s", metadata, buildinfo.Release)
 	}
 }
 

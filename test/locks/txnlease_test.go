@@ -12,21 +12,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/requestid"
-	"github.com/kvorum/kvorum/internal/format/txnlease"
-	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
 func TestTxnLease_RepetitionDoesNotGrantAgain(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{Members: 3}, func(t *testing.T, c *cluster.Cluster) {
-		ctx := metadata.AppendToOutgoingContext(txnlease.With(within(t), 1), requestid.Header, "once")
+		ctx := metadata.AppendToOutgoingContext(extension.WithTxnLease(within(t), 1), requestid.Header, "once")
 		for i, m := range c.Members {
-			r, err := pb.NewKVClient(m.User().Conn()).Txn(ctx, kv.If(kv.Created("k", 0), kv.Put("k", nil, 7)))
+			r, err := pb.NewKVClient(m.User().Conn()).Txn(ctx, txn.If(txn.Created("k", 0), txn.Put("k", nil, 7)))
 			must(t, err)
-			if !r.Succeeded || txnlease.TTL(r) != 2 { // the shortest TTL
+			if !r.Succeeded || extension.LeaseTTL(r) != 2 { // the shortest TTL
 				t.Errorf("attempt %d: %v", i, r)
 			}
 			if _, err := c.Store().Revoke(within(t), 7); (err == nil) != (i == 0) {
@@ -63,7 +63,7 @@ func TestTxnLease_ObeysPermissionsAndQuotasAndIsAudited(t *testing.T) {
 			t.Fatal(errs)
 		}
 		p := m.User().As("shop").Client()
-		if _, err := p.Lock(within(t), "/other/l", nil); !coord.Is(err, rpctypes.ErrPermissionDenied) {
+		if _, err := p.Lock(within(t), "/other/l", nil); !kvstore.Is(err, rpctypes.ErrPermissionDenied) {
 			t.Errorf("without a permission: %v", err)
 		}
 		held, err := p.Lock(within(t), "/shop/first", nil) // so the denied request has left no lease

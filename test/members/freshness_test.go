@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -91,7 +91,7 @@ func TestCutOffMember_CommandsFailOrWarn(t *testing.T) {
 			addMissing(sub)
 		}
 	}
-	addMissing(ctl.New("kvorum"))
+	addMissing(clientcmd.New("kvorum"))
 
 	withStaleMember(t, func(t *testing.T, stale, current *cluster.Member) {
 		for _, line := range warningCommands {

@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/format/owncluster"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -92,7 +92,7 @@ func TestRetiredMember_RejectsTheRequestsOfEachHTTPAPI(t *testing.T) {
 			method, path, _ := strings.Cut(request, " ")
 			r, err := http.NewRequestWithContext(within(t), method, m.URL+path, nil)
 			must(t, err)
-			r.Header.Set(owncluster.Header, expected.String())
+			r.Header.Set(extension.ClusterHeader, expected.String())
 			response, err := transport.RoundTrip(r)
 			must(t, err)
 			response.Body.Close()

@@ -18,9 +18,9 @@ import (
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/connect/resume"
-	"github.com/kvorum/kvorum/internal/format/releasekey"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -196,7 +196,7 @@ func watchFrom(ctx context.Context, t *testing.T, conn *grpc.ClientConn, revisio
 
 func TestStandby_ForcedPromotionContinuesLikeARestore(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{Members: 3}, func(t *testing.T, c *cluster.Cluster) {
-		const lock = releasekey.Root + "/app/" + releasekey.Marker + releasekey.Lock
+		const lock = keyspace.Releases + "/app/" + keyspace.ReleaseMarker + keyspace.ReleaseLock
 		ctx := within(t)
 		lease, err := c.Store().Grant(ctx, 600)
 		must(t, err)

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/serve/router"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/frontend/router"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -38,13 +38,13 @@ func TestToken_IsValidOnEveryMemberWhileInUse(t *testing.T) {
 			return r.Token
 		}
 		get := func(conn *grpc.ClientConn, token string) error {
-			_, err := coord.NewStore(router.WithToken(conn, token)).KV.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
+			_, err := kvstore.NewStore(router.WithToken(conn, token)).KV.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
 			return err
 		}
 		idle, used, first := logIn(), logIn(), c.Members[0].User().Conn()
 		user.Go(func() {
 			for pause.For(ctx, ttl/100) {
-				if err := get(first, used); coord.NeedsLogin(err) {
+				if err := get(first, used); kvstore.NeedsLogin(err) {
 					t.Errorf("the token in use: %v", err)
 					return
 				}
@@ -59,7 +59,7 @@ func TestToken_IsValidOnEveryMemberWhileInUse(t *testing.T) {
 			second, third := c.Members[1].User().Conn(), c.Members[2].User().Conn()
 			wait.For(t, "the other members to accept an old token", func() bool { return get(second, used) == nil && get(third, used) == nil })
 			for _, m := range c.Members {
-				if err := get(m.User().Conn(), idle); !coord.Is(err, rpctypes.ErrInvalidAuthToken) {
+				if err := get(m.User().Conn(), idle); !kvstore.Is(err, rpctypes.ErrInvalidAuthToken) {
 					t.Errorf("the idle token on %s: %v", m.Name, err)
 				}
 			}

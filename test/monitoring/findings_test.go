@@ -14,7 +14,7 @@ import (
 )
 
 // findingSources are the packages that create the findings of doctor.
-var findingSources = []string{"internal/rules/health", "internal/base/host", "ctl/internal/diagnose"}
+var findingSources = []string{"internal/monitoring/health", "internal/system/host", "internal/cli/clientcmd/diagnose"}
 
 var findingID = regexp.MustCompile(`^"[a-z-]*[a-z]"$`)
 

@@ -31,9 +31,9 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )

@@ -19,9 +19,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	_ "github.com/kvorum/kvorum/internal/format/electionpb"
-	_ "github.com/kvorum/kvorum/internal/format/followpb"
-	_ "github.com/kvorum/kvorum/internal/format/lockpb"
+	_ "github.com/kvorum/kvorum/internal/protocol/electionpb"
+	_ "github.com/kvorum/kvorum/internal/protocol/followpb"
+	_ "github.com/kvorum/kvorum/internal/protocol/lockpb"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 

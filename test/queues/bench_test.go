@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -99,7 +99,7 @@ func BenchmarkLongQueue(b *testing.B) {
 		return // the trial run of package testing
 	}
 	s, takes := cluster.Start(b, cluster.Options{}).User(), min(b.N, 1000)
-	m, c := host(b), queue.Caller{Store: coord.NewStore(s.Conn())}
+	m, c := host(b), queue.Caller{Store: kvstore.NewStore(s.Conn())}
 	fill := func(name string, jobs int, delay time.Duration) {
 		job := &queuepb.Job{
 			Body: []byte(benchJob), Delay: int64(delay),

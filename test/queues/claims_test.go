@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

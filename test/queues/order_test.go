@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/route"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/route"
+	"github.com/kvorum/kvorum/internal/monitoring/metric"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -58,7 +58,7 @@ func TestQueue_TakesOldestFreeJob(t *testing.T) {
 }
 
 func testOrderOfTakes(t *testing.T, u cluster.User) {
-	ctx, c := t.Context(), queue.Caller{Store: coord.NewStore(u.Conn())}
+	ctx, c := t.Context(), queue.Caller{Store: kvstore.NewStore(u.Conn())}
 	hosts := []*queue.Module{host(t), host(t)}
 	const jobs, claimed = 1500, 1200
 	job := &queuepb.Job{Attempts: queue.AttemptsMax, LengthMax: queue.LengthMax, KeyTtl: int64(queue.KeyTTLDefault)}

@@ -8,8 +8,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/rules/queueplan"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

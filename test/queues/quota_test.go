@@ -11,9 +11,9 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/quotaclass"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -42,8 +42,8 @@ func TestLeaseQuota_CountsTheLeasesOfQueuesApart(t *testing.T) {
 		// A client that chooses IDs of queues gets a bounded number of leases, and only if it may write a queue.
 		conn := root.Etcd().ActiveConnection()
 		var lastID atomic.Int64
-		grantAll := func(user string, class quotaclass.Class) int64 {
-			s := coord.NewStore(coord.WithPassword(conn, user, cluster.Password))
+		grantAll := func(user string, class keyspace.QuotaClass) int64 {
+			s := kvstore.NewStore(kvstore.WithPassword(conn, user, cluster.Password))
 			var granted atomic.Int64
 			var clients errgroup.Group
 			grant := func(until int64) error {
@@ -64,16 +64,16 @@ func TestLeaseQuota_CountsTheLeasesOfQueuesApart(t *testing.T) {
 			if err := clients.Wait(); err != nil {
 				t.Fatal(err)
 			}
-			if err := grant(2000); !coord.Is(err, fault.LeaseQuota) {
+			if err := grant(2000); !kvstore.Is(err, fault.LeaseQuota) {
 				t.Fatalf("%s after %d leases: %v", user, granted.Load(), err)
 			}
 			return granted.Load()
 		}
-		if n := grantAll("eve", quotaclass.WorkerLease) + grantAll("eve", quotaclass.Ordinary); n != 2 {
+		if n := grantAll("eve", keyspace.WorkerLease) + grantAll("eve", keyspace.OrdinaryClass); n != 2 {
 			t.Errorf("a user without queues has %d leases", n)
 		}
 		const keys = 3*delayed + 2 + 1
-		if n := grantAll("ann", quotaclass.ProducerLease); n+delayed != 2+1000+keys {
+		if n := grantAll("ann", keyspace.ProducerLease); n+delayed != 2+1000+keys {
 			t.Errorf("a producer has got %d more leases", n)
 		}
 

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	clusterclient "github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // freezeMember suspends a random member while each team increments a counter without retries of its own. The freeze is

@@ -21,7 +21,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 )

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -25,7 +25,7 @@ type shop struct {
 func startShop(t *testing.T, c *cluster.Cluster) *shop {
 	s := &shop{User: c.User()}
 	s.WithInput("pool: 10").Run("apply /c/ -m first")
-	f := release.Folder{Store: coord.NewStore(c.Store().ActiveConnection()), Prefix: "/c/", Timeout: time.Minute}
+	f := release.Folder{Store: kvstore.NewStore(c.Store().ActiveConnection()), Prefix: "/c/", Timeout: time.Minute}
 	for _, name := range []string{"web1", "web2"} {
 		apply := func(_ context.Context, content release.Content) error {
 			s.received.Store(name+" "+string(content.Keys["pool"]), true)

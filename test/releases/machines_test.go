@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/internal/program"

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/cputime"
 	"github.com/kvorum/kvorum/test/internal/cluster"

@@ -3,7 +3,7 @@ package releases
 import (
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

@@ -13,10 +13,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/recipe/plan"
-	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
@@ -152,7 +152,7 @@ func BenchmarkRollout(b *testing.B) {
 	const size = 1000
 	members := cluster.Start(b, cluster.Options{Members: 3}).Members
 	connect := func(i int) release.Folder {
-		return release.Folder{Store: coord.NewStore(members[i%3].User().Conn()), Prefix: "/web/", Timeout: 10 * time.Second}
+		return release.Folder{Store: kvstore.NewStore(members[i%3].User().Conn()), Prefix: "/web/", Timeout: 10 * time.Second}
 	}
 	var running sync.WaitGroup
 	defer running.Wait()

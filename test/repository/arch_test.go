@@ -7,7 +7,9 @@ import (
 	"go/parser"
 	"go/token"
 	"io"
+	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,55 +24,54 @@ const (
 	root   = "../.." // the module's directory
 )
 
-// levels lists the packages from the lowest level to the highest. A package may import those of its own level and of
-// lower ones. "|" separates the groups a and b of a level, which do not import each other. A group b runs in clients, so it
-// imports no group a of a lower level either. "x..." means x and the packages below it, and the longest pattern that matches
-// a package determines its level. ARCHITECTURE.md describes the levels.
-var levels = []string{
-	"fault metric internal/base...",
-	"internal/rules... internal/format/queuepb",
-	"audit config latency listen rpc tracing wal web internal/format...",
-	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/dataloss internal/rules/failstop internal/rules/standby | internal/connect... internal/recipe...",
-	"api... console proxy... internal/serve... | client internal/connect/cluster internal/recipe/registrar internal/recipe/worker",
-	"cmd... ctl... dev kvorum kvorumtest server... internal/cli... internal/devcluster",
-	"examples... test... internal/testenv...",
-}
+// The folders that the rules below name often.
+const (
+	api       = "internal/server/api"
+	consensus = "internal/server/consensus"
+	storage   = "internal/server/storage"
+	state     = storage + "/state"
+)
 
-// forbiddenImports lists further restrictions, within a level and on other modules.
-var forbiddenImports = []struct {
-	packages string // "x..." means x and the packages below it
-	imports  string // separated by spaces, "x..." as above
-	reason   string
-}{
-	{"state...", module + "/rpc " + module + "/watch " + module + "/replica... " + module + "/peer " + module + "/wal " + module + "/config", "the state depends on neither consensus nor transport"},
-	{"state/internal/mvcc", module + "/state/internal/lease", "I9: package state connects its parts"},
-	{"peer", module + "/listen " + module + "/state... " + module + "/replica...", "peer carries messages over the connections that it is given"},
-	{"state...", "net... os... time context math/rand... crypto/rand log... google.golang.org/grpc... go.etcd.io/raft/... github.com/prometheus/...",
+// forbiddenImports lists the restrictions beyond the tree's. In a pattern, "x..." means x and the packages below it. Patterns are
+// separated by spaces, and those of this module omit its path.
+var forbiddenImports = []struct{ packages, imports, reason string }{
+	{state + "...", storage + "/watch internal/transport... internal/config", "the state does not depend on transport or settings"},
+	{state + "/internal/mvcc", state + "/internal/lease", "I9: package state connects its parts"},
+	{state + "...", "net... os... time context math/rand... crypto/rand log... google.golang.org/grpc... go.etcd.io/raft/... github.com/prometheus/...",
 		"I2: apply is a function of state and entry, without clocks, randomness, files or network"},
-	{"replica", module + "/state... google.golang.org/grpc... github.com/cockroachdb/pebble/v2",
-		"replica orders commands; it does not interpret them"},
-	{"wal", "go.etcd.io/raft/... " + module + "/state...",
-		"the log stores bytes, independent of raft and of the state"},
-	{"api...", "go.etcd.io/raft/... github.com/cockroachdb/pebble/... " + module + "/replica... " + module + "/wal " + module + "/member... " + module + "/peer " + module + "/leader",
+	{storage + "/watch", "go.etcd.io/raft/... google.golang.org/grpc...", "watch distributes events; it does not depend on consensus or network"},
+	{consensus + "... " + storage + "... internal/server/memberinfo internal/server/standby", "internal/proxy... internal/frontend... internal/connect... " +
+		"internal/feature/keys... internal/feature/lock internal/feature/queue internal/feature/release... internal/feature/route... internal/feature/services...",
+		"a member applies commands; of the features, it knows only package queueplan"},
+	{consensus + "/peer", "internal/transport/listen " + state + "... " + consensus + "/replica " + consensus + "/raftlog",
+		"peer carries messages over the connections that it is given"},
+	{consensus + "/replica", state + "... google.golang.org/grpc... github.com/cockroachdb/pebble/v2", "replica orders commands; it does not interpret them"},
+	{consensus + "/wal", "go.etcd.io/raft/... " + consensus + "... " + storage + "...", "the log stores bytes, independent of raft and of the state"},
+	{consensus + "/leader", "go.etcd.io/raft/... google.golang.org/grpc... " + consensus + "/replica " + consensus + "/raftlog",
+		"the tasks of the leader propose commands through a function that member provides"},
+	{api + "...", "go.etcd.io/raft/... github.com/cockroachdb/pebble/... " + consensus + "...",
 		"api uses the interfaces that member implements, not consensus or storage directly"},
-	{"api/internal/v3", module + "/internal/recipe...", "what etcd's API knows about recipes is in package quotaclass"},
-	{"api/internal/gate", module + "/internal/recipe...", "what admission knows about recipes is in package quotaclass"},
-	{"watch", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "watch distributes events; it does not depend on consensus or network"},
-	{"leader", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "the tasks of the leader propose commands through a function that member provides"},
-	{"internal/base...", "go.etcd.io/...", "the libraries in base know nothing of etcd's API or of Raft"},
-	{"internal/rules...", "os... net/http... log... google.golang.org/grpc...", "rules decide; their callers do the I/O"},
-	{"internal/format...", "go.etcd.io/etcd/client/... " + module + "/config", "formats encode and decode; they depend on neither a cluster nor settings"},
-	{"internal/connect...", module + "/internal/recipe... " + module + "/internal/format/folder", "reaching a cluster does not depend on what is stored in it"},
-	{"proxy...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api... " + module + "/watch " + module + "/peer", "a proxy uses the public APIs only"},
-	{"ctl...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api...", "the command line client uses the public APIs only"},
-	{"internal/cli...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api...", "package ctl uses it"},
+	{api + "/v3 " + api + "/gate", "internal/feature/keys... internal/feature/lock internal/feature/queue internal/feature/release... " +
+		"internal/feature/route... internal/feature/services...", "what admission and etcd's API know about the features is in packages keyspace and queueplan"},
+	{"internal/server... internal/proxy... internal/frontend... internal/feature/queue internal/feature/services internal/feature/lock " +
+		"internal/feature/keys... internal/feature/route... internal/feature/release...",
+		"internal/connect/cluster internal/feature/queue/worker internal/feature/services/registrar", "only clients run these"},
+	{"internal/cli internal/cli/clientcmd... internal/cli/exit internal/cli/printer internal/cli/rights internal/cli/tty",
+		"internal/server... internal/cli/servercmd...", "the client's commands use only the public APIs"},
+	{"internal/feature/queue/queueplan internal/monitoring/health... internal/protocol/lineage internal/protocol/pace internal/server/startup " +
+		"internal/server/takeover " + consensus + "/successor " + storage + "/failstop",
+		"os... net/http... log... google.golang.org/grpc...", "these packages decide; their callers do the I/O"},
+	{"internal/feature/queue/queueplan", "internal/connect... internal/transport... internal/feature... internal/protocol/requestid",
+		"the state machine runs this package"},
+	{"internal/protocol... internal/backup/etcdfile internal/backup/etcdwal internal/feature/release/folder " + storage + "/rowfile",
+		"go.etcd.io/etcd/client/... internal/config", "formats encode and decode; they depend on neither a cluster nor settings"},
+	{"internal/system...", "go.etcd.io/...", "these libraries know nothing of etcd's API or of Raft"},
 }
 
-// Only pebblePackages may import Pebble. vfsPackages may also import its file
-// system.
+// Only pebblePackages may import Pebble. vfsPackages may also import its file system.
 var (
-	pebblePackages = []string{"state/internal/table", "internal/format/rowfile"}
-	vfsPackages    = []string{"wal", "member", "server", "replica", "replica/internal/raftlog", "state"}
+	pebblePackages = []string{state + "/internal/table", storage + "/rowfile"}
+	vfsPackages    = []string{"internal/server", state, consensus + "/member", consensus + "/raftlog", consensus + "/replica", consensus + "/wal"}
 )
 
 type pkg struct {
@@ -145,35 +146,53 @@ func matchesAny(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return matches(p, path) })
 }
 
-// place returns the level of a package and its group within the level. The level is -1 if no pattern matches.
-func place(name string) (level, group int) {
-	level, longest := -1, 0
-	for l, groups := range levels {
-		for g, patterns := range strings.Split(groups, "|") {
-			for pattern := range strings.FieldsSeq(patterns) {
-				if matches(pattern, name) && len(pattern) > longest {
-					level, group, longest = l, g, len(pattern)
-				}
+// A tree has the number of each folder's line in the tree of ARCHITECTURE.md.
+type tree map[string]int
+
+// readTree parses that tree. A line begins with its folders, and two spaces precede the description. An indented folder is below
+// the last one that is not indented.
+func readTree(t *testing.T) tree {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, "ARCHITECTURE.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, block, _ := strings.Cut(string(text), "```text\n")
+	block, _, _ = strings.Cut(block, "\n```")
+	lines, parent := tree{}, ""
+	for number, line := range strings.Split(block, "\n") {
+		line, indented := strings.CutPrefix(line, "  ")
+		folders, _, _ := strings.Cut(line, "  ")
+		for folder := range strings.FieldsSeq(folders) {
+			if indented {
+				folder = parent + folder
+			} else {
+				parent = folder
 			}
+			lines[strings.TrimSuffix(folder, "/")] = number + 1
 		}
 	}
-	return level, group
+	return lines
 }
 
-// mayImport reports whether levels allows an import.
-func mayImport(importer, imported string) bool {
-	from, fromGroup := place(importer)
-	to, toGroup := place(imported)
-	if to == from || fromGroup > 0 && to >= 0 && strings.Contains(levels[to], "|") {
-		return to <= from && toGroup == fromGroup
+// lineOf returns the line of the innermost folder that contains a package, or 0 if the tree has none.
+func (lines tree) lineOf(name string) int {
+	for ; name != "."; name = path.Dir(name) {
+		if line, ok := lines[name]; ok {
+			return line
+		}
 	}
-	return to < from
+	return 0
+}
+
+func (lines tree) allows(importer, imported string) bool {
+	return lines.lineOf(importer) <= lines.lineOf(imported)
 }
 
 // forbidden returns why forbiddenImports forbids an import, or "".
-func forbidden(importer, importPath string) string {
+func forbidden(importer, imported string) string {
 	for _, rule := range forbiddenImports {
-		if matches(rule.packages, importer) && matchesAny(strings.Fields(rule.imports), importPath) {
+		if matchesAny(strings.Fields(rule.packages), importer) && matchesAny(strings.Fields(rule.imports), nameOf(imported)) {
 			return rule.reason
 		}
 	}
@@ -181,14 +200,17 @@ func forbidden(importer, importPath string) string {
 }
 
 func TestImports_PointDownwards(t *testing.T) {
+	lines := readTree(t)
 	for _, p := range packages(t) {
-		if level, _ := place(p.name()); level < 0 {
-			t.Errorf("%s has no level: move it into one of the folders in internal", p.name())
+		if matchesAny([]string{"examples...", "test...", "internal/testenv..."}, p.name()) {
 			continue
 		}
+		if lines.lineOf(p.name()) == 0 {
+			t.Errorf("%s is not in the tree of ARCHITECTURE.md: move it into one of its folders", p.name())
+		}
 		for _, imported := range p.Imports {
-			if matches(module+"...", imported) && !mayImport(p.name(), nameOf(imported)) {
-				t.Errorf("%s imports %s, which is not below it: see levels in arch_test.go", p.name(), nameOf(imported))
+			if matches(module+"...", imported) && !lines.allows(p.name(), nameOf(imported)) {
+				t.Errorf("%s imports %s, which is not below it in the tree of ARCHITECTURE.md", p.name(), nameOf(imported))
 			}
 		}
 	}
@@ -220,7 +242,7 @@ func TestImports_Forbidden(t *testing.T) {
 // (I2).
 func TestState_IsDeterministic(t *testing.T) {
 	for _, p := range packages(t) {
-		if !matches("state...", p.name()) {
+		if !matches(state+"...", p.name()) {
 			continue
 		}
 		for _, file := range p.GoFiles {
@@ -249,7 +271,7 @@ func TestMember_KnowsNoClients(t *testing.T) {
 	for _, p := range packages(t) {
 		imports[p.ImportPath] = p.Imports
 	}
-	serving := strings.Fields("api... web listen audit console internal/serve...")
+	serving := strings.Fields(api + "... internal/frontend... internal/transport/web internal/transport/listen internal/monitoring/audit")
 	seen := map[string]bool{}
 	var visit func(path, way string)
 	visit = func(path, way string) {
@@ -265,8 +287,8 @@ func TestMember_KnowsNoClients(t *testing.T) {
 			visit(imported, way)
 		}
 	}
-	visit(module+"/member", "")
-	if !seen[module+"/replica"] {
+	visit(module+"/"+consensus+"/member", "")
+	if !seen[module+"/"+consensus+"/replica"] {
 		t.Error("member does not import replica: does it still exist?")
 	}
 }
@@ -274,9 +296,10 @@ func TestMember_KnowsNoClients(t *testing.T) {
 func TestClient_LinksNoServer(t *testing.T) {
 	all := packages(t)
 	client := all[slices.IndexFunc(all, func(p pkg) bool { return p.name() == "client" })]
-	heavy := strings.Fields("github.com/cockroachdb/... go.etcd.io/raft/... github.com/aws/... github.com/spf13/...")
+	heavy := strings.Fields("github.com/cockroachdb/... go.etcd.io/raft/... github.com/aws/... github.com/spf13/... " +
+		"internal/server... internal/proxy... internal/frontend... internal/backup... internal/config")
 	for _, linked := range client.Deps {
-		if matchesAny(heavy, linked) {
+		if matchesAny(heavy, nameOf(linked)) {
 			t.Errorf("package client links %s", linked)
 		}
 	}
@@ -290,7 +313,7 @@ func TestTests_AreIsolated(t *testing.T) {
 	for _, p := range all {
 		deps[p.ImportPath] = p.Deps
 	}
-	readVariables := []string{module + "/config", module + "/archive", module + "/tracing", module + "/client"}
+	readVariables := []string{module + "/internal/config", module + "/internal/backup/archive", module + "/internal/monitoring/tracing", module + "/client"}
 	for _, p := range all {
 		direct := slices.Concat(p.TestImports, p.XTestImports)
 		if len(direct) == 0 {
@@ -317,28 +340,30 @@ func TestPackages_HaveDocs(t *testing.T) {
 
 // TestImportRules checks that the rules reject what the architecture forbids.
 func TestImportRules(t *testing.T) {
+	lines := readTree(t)
 	for _, pair := range [][2]string{
-		{"state/internal/mvcc", "state/internal/lease"}, // I9: siblings
-		{"state", "watch"},
-		{"replica", "state"},
-		{"api/internal/v3", "member"},
-		{"ctl", "state"},
-		{"wal", "replica"},
-		{"member", "api"},
-		{"peer", "listen"},
-		{"internal/recipe/lock", "state"},
-		{"member", "internal/recipe/kv"},
-		{"internal/connect/view", "internal/recipe/lock"},
-		{"internal/connect/coord", "internal/recipe/route"},
-		{"internal/recipe/queue", "internal/recipe/worker"},
-		{"api", "client"},
-		{"client", "state"},
-		{"client", "internal/serve/router"},
-		{"internal/rules/queueplan", "internal/format/requestid"},
-		{"internal/base/pause", "rpc"},
-		{"internal/rules/health", "internal/rules/failstop"},
+		{state + "/internal/mvcc", state + "/internal/lease"}, // I9: siblings
+		{state, storage + "/watch"},
+		{state, consensus + "/replica"},
+		{consensus + "/replica", state},
+		{api + "/v3", consensus + "/member"},
+		{"internal/cli/clientcmd", state},
+		{consensus + "/wal", consensus + "/replica"},
+		{consensus + "/member", api},
+		{consensus + "/peer", "internal/transport/listen"},
+		{"internal/feature/lock", state},
+		{consensus + "/member", "internal/feature/keys/txn"},
+		{"internal/connect/view", "internal/feature/lock"},
+		{"internal/connect/kvstore", "internal/feature/route"},
+		{"internal/feature/queue", "internal/feature/queue/worker"},
+		{api, "client"},
+		{"internal/proxy", api},
+		{"internal/feature/queue/queueplan", "internal/protocol/requestid"},
+		{"internal/system/pause", "internal/transport/rpc"},
+		{"internal/system/pause", "internal/testenv"},
+		{"internal/monitoring/health", storage + "/failstop"},
 	} {
-		if mayImport(pair[0], pair[1]) && forbidden(pair[0], module+"/"+pair[1]) == "" {
+		if lines.allows(pair[0], pair[1]) && forbidden(pair[0], module+"/"+pair[1]) == "" {
 			t.Errorf("the rules allow %s to import %s", pair[0], pair[1])
 		}
 	}

@@ -10,8 +10,8 @@ import (
 // A fix to one copy of this code would miss the others.
 func TestSharedCode_HasOneCopy(t *testing.T) {
 	owners := map[string]string{
-		"http.Transport{": "internal/base/resolve/transport.go",
-		`desc = "`:        "internal/connect/coord/cancelreason.go",
+		"http.Transport{": "internal/system/resolve/transport.go",
+		`desc = "`:        "internal/connect/kvstore/cancelreason.go",
 	}
 	for _, p := range packages(t) {
 		if strings.HasPrefix(p.name(), "test/") {

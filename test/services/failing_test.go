@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

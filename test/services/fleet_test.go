@@ -14,9 +14,9 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
@@ -52,8 +52,8 @@ func TestSlowNetwork_DelaysRegistrationsReportsAndJobs(t *testing.T) {
 
 // withLargeFleet is withCluster with servers that pace their clients as if there were thousands.
 func withLargeFleet(t *testing.T, test func(t *testing.T, c *cluster.Cluster)) {
-	knob.PacedClients.Lower(1)
-	defer knob.PacedClients.Lower(0)
+	simhook.PacedClients.Lower(1)
+	defer simhook.PacedClients.Lower(0)
 	cluster.Virtual(t, cluster.Options{Members: 3}, test)
 }
 
@@ -271,7 +271,7 @@ func TestLongPoll_IsRejectedAtTheQuotaOfWatchers(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{Members: 3}, func(t *testing.T, c *cluster.Cluster) {
 		c.EnableUsers(map[string][]string{"shop": {"readwrite --prefix /shop/"}})
 		c.Admin().Run("quota set --for-user shop --watchers 1")
-		heartbeatsOn(t, coord.WithPassword(c.Members[0].User().Conn(), "shop", cluster.Password)) // opens a watcher
+		heartbeatsOn(t, kvstore.WithPassword(c.Members[0].User().Conn(), "shop", cluster.Password)) // opens a watcher
 		for user, want := range map[string]int{"shop": http.StatusTooManyRequests, "root": http.StatusOK} {
 			c.User().As(user).Want("GET folder?prefix=/shop/&since=1&wait=5s", "", want, "")
 		}

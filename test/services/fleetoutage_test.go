@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -54,7 +54,7 @@ func TestHeartbeat_NeitherRenewsNorRevealsWhatAnotherUserOwns(t *testing.T) {
 		otherLease, otherKey := hold(t, c, "/bank/k")
 		c.EnableUsers(map[string][]string{"shop": {"readwrite --prefix /shop/"}})
 		time.Sleep(20 * time.Second)
-		send := heartbeatsOn(t, coord.WithPassword(c.Members[0].User().Conn(), "shop", cluster.Password))
+		send := heartbeatsOn(t, kvstore.WithPassword(c.Members[0].User().Conn(), "shop", cluster.Password))
 		r := send(otherLease, &heartbeatpb.Holding{Leases: []int64{7}}, ownLease, otherKey, ownKey)
 		if want := []bool{false, false, true, false, true}; !slices.Equal(r.Intact, want) || !r.Authentication {
 			t.Errorf("the response is %v, want %v", r, want)

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -77,7 +77,7 @@ func TestTurns_OfOneUserDoNotBlockAnother(t *testing.T) {
 		defer cancel()
 		filled := time.Now()
 		for _, m := range c.Members {
-			turns := heartbeatpb.NewTurnsClient(coord.WithPassword(m.User().Conn(), "shop", cluster.Password))
+			turns := heartbeatpb.NewTurnsClient(kvstore.WithPassword(m.User().Conn(), "shop", cluster.Password))
 			for range 500 { // none of them ends its turn
 				_, err := turns.Take(ctx, new(heartbeatpb.TurnRequest))
 				must(t, err)

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/replica"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
 )
 
 // Faults at random times almost never hit a window of a few milliseconds, such as the one

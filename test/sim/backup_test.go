@@ -8,9 +8,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/internal/format/etcdfile"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/backup/etcdfile"
+	"github.com/kvorum/kvorum/internal/server/storage/etcdsnapshot"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // backUpRepeatedly backs up a random member after a random pause, and repeats that.
@@ -38,7 +38,7 @@ func (m *member) backUp() {
 	got := backupContent{compacted: -1}
 	f, err := etcdfile.Open(bytes.NewReader(file), int64(len(file)))
 	if err == nil {
-		err = backup.Load(context.Background(), f, &got)
+		err = etcdsnapshot.Load(context.Background(), f, &got)
 	}
 	if err == nil {
 		err = got.compare(w.oracle.model, v)
@@ -61,7 +61,7 @@ func writeBackup(machine *state.Machine) ([]byte, error) {
 		return nil, err
 	}
 	defer s.Close()
-	writer, err := backup.NewWriter(context.Background(), s)
+	writer, err := etcdsnapshot.NewWriter(context.Background(), s)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func writeBackup(machine *state.Machine) ([]byte, error) {
 	return file.Bytes(), err
 }
 
-// backupContent is the backup.Target that collects what a file contains.
+// backupContent is the etcdsnapshot.Target that collects what a file contains.
 type backupContent struct {
 	changes   []*mvccpb.KeyValue
 	compacted state.Revision

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/format/commandpb"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/commandpb"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // TestWrongClockSeeds lets the leader record times that are a year ahead or behind for two seconds, and then kills it.

@@ -16,9 +16,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/base/staging"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/storage/staging"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // Most simulations keep the table in memory. Those with lying disks run Pebble on a simulated disk, and do what package

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/rules/failstop"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/server/storage/failstop"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // In these simulations an operator's mistake strikes a calm cluster. The affected machines must stop, no other

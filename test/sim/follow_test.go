@@ -27,18 +27,18 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/follow"
-	"github.com/kvorum/kvorum/internal/format/followpb"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/followpb"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/standby"
+	"github.com/kvorum/kvorum/internal/server/storage/etcdsnapshot"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // follower makes a simulated cluster follow another one, the source. Both have faults, and so
 // has the connection between them.
 //
-// Package follow and etcd's client library are the real ones. They have goroutines, which run in
+// Package standby and etcd's client library are the real ones. They have goroutines, which run in
 // a bubble of testing/synctest: each time that the simulation has advanced by a step, it
 // lets them run until all of them wait, for the time or for a call. Calls are collected, sorted
 // and then made by the simulation, so a seed repeats a run.
@@ -46,8 +46,8 @@ type follower struct {
 	w, source *world
 	seed      uint64
 	random    *rand.Rand
-	config    follow.Options
-	following map[*member]*follow.Follower // of running processes
+	config    standby.Options
+	following map[*member]*standby.Follower // of running processes
 
 	reached  time.Duration // time in the bubble
 	replies  []*call       // that their callers have not received
@@ -128,13 +128,13 @@ func (f *follower) advance() {
 func (f *follower) start(m *member) {
 	config, process := f.config, fmt.Sprint(m.id, " ", m.run, " ")
 	config.NewClient = func(c clientv3.Config) (*clientv3.Client, error) { return f.newClient(process, c) }
-	one := follow.New(config, followingMember{f, m, m.state, m.run})
+	one := standby.New(config, followingMember{f, m, m.state, m.run})
 	f.following[m] = one
 	ctx, leadership := m.ctx, m.leadership
 	go func() { _ = leadership.Run(ctx, one.Run) }() // returns when ctx ends
 }
 
-// followingMember implements follow.Member for one process.
+// followingMember implements standby.Member for one process.
 type followingMember struct {
 	f       *follower
 	m       *member
@@ -183,7 +183,7 @@ func (a followingMember) Barrier(ctx context.Context) error {
 }
 
 func (a followingMember) CallLeader(ctx context.Context, method string, body []byte, _ func(context.Context, []byte) ([]byte, error)) ([]byte, error) {
-	var leader *follow.Follower
+	var leader *standby.Follower
 	err := a.do(ctx, method, func() error {
 		m := a.f.w.member(a.m.r.Status().Leader)
 		if m == nil || !m.up || m.paused || a.f.w.network.cut[link{a.m.id, m.id}] {
@@ -195,7 +195,7 @@ func (a followingMember) CallLeader(ctx context.Context, method string, body []b
 	switch {
 	case err != nil:
 		return nil, err
-	case method == follow.CallPromote:
+	case method == standby.CallPromote:
 		return leader.HandlePromote(ctx, body)
 	}
 	return leader.HandleStatus(ctx, body)
@@ -386,7 +386,7 @@ func (s *stream) sendSnapshot(m *member) {
 		m.w.fail("%v: snapshot: %v", m, err)
 	}
 	defer snapshot.Close()
-	file, err := backup.NewWriter(s.ctx, snapshot)
+	file, err := etcdsnapshot.NewWriter(s.ctx, snapshot)
 	hash := sha256.New()
 	if err == nil {
 		_, err = file.WriteTo(io.MultiWriter(s, hash))
@@ -522,7 +522,7 @@ func (f *follower) disturb() {
 // promote tries to promote the following cluster until that succeeds.
 func (f *follower) promote(ctx context.Context) {
 	for ctx.Err() == nil {
-		var one *follow.Follower
+		var one *standby.Follower
 		err := f.call(ctx, "operator", func(finish func(error)) {
 			if m := f.w.members[f.random.IntN(len(f.w.members))]; m.up {
 				one = f.following[m]
@@ -551,8 +551,8 @@ func newFollower(t *testing.T, seed uint64) *follower {
 	s.oracle.genesis.Format, w.oracle.genesis.Format = state.Format, state.Format
 	s.oracle.model.format, w.oracle.model.format = state.Format, state.Format
 
-	f := &follower{w: w, source: s, seed: seed, random: rand.New(rand.NewPCG(seed, 100)), following: map[*member]*follow.Follower{}}
-	f.config = follow.Options{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+	f := &follower{w: w, source: s, seed: seed, random: rand.New(rand.NewPCG(seed, 100)), following: map[*member]*standby.Follower{}}
+	f.config = standby.Options{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
 	for _, m := range s.members {
 		f.config.Source.Endpoints = append(f.config.Source.Endpoints, fmt.Sprint(m.id))
 	}

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/leader"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/server/consensus/leader"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 const returnsToPreferred = "leadership returns to the preferred member"

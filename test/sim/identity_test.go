@@ -8,9 +8,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/rules/failstop"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/server/storage/failstop"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // A site adds identities to a simulation: processes publish their runs, compare histories and runs when they connect,

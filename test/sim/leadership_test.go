@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // calm gives a world three or five members, default timeouts, a light load and no faults.

@@ -11,11 +11,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/commandpb"
-	"github.com/kvorum/kvorum/leader"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/commandpb"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/consensus/leader"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // coroutine is a call of the real code that may block. It runs until it blocks in

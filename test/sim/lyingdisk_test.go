@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/wal"
+	"github.com/kvorum/kvorum/internal/server/consensus/wal"
 )
 
 // A lying disk reports success, and stores something else than the log or the storage engine has written. One member
 // at a time has such a disk, and only while the others form a quorum without it. All other faults continue. At the end
 // of a run, all logs or all storage engines are damaged. engine_test.go describes what must hold for the latter.
 //
-// The log records a sync in the next frame that it writes (see wal/FORMAT.md). So a lie is provable once a later write
+// The log records a sync in the next frame that it writes (see internal/server/consensus/wal/FORMAT.md). So a lie is provable once a later write
 // has really been synced, and from then on the member must either refuse to start or have its whole log. Before that,
 // the lie may look like a write that a power loss has interrupted. The member may then start without its last entries
 // or its last vote, which is the only way in which a lying minority can lose an acknowledged write. The simulation

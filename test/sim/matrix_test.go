@@ -14,12 +14,12 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/rules/failstop"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/consensus/wal"
+	"github.com/kvorum/kvorum/internal/server/storage/failstop"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
-	"github.com/kvorum/kvorum/wal"
 )
 
 // A failure of a majority breaks the assumptions of raft, and so those of the oracle. The matrix therefore has a

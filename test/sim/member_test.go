@@ -12,11 +12,11 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/leader"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
-	"github.com/kvorum/kvorum/wal"
-	"github.com/kvorum/kvorum/watch"
+	"github.com/kvorum/kvorum/internal/server/consensus/leader"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/consensus/wal"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
+	"github.com/kvorum/kvorum/internal/server/storage/watch"
 )
 
 const cluster state.ClusterID = 0xc1

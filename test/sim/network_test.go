@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // network delivers messages in any order, or loses them. It may deliver a message

@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/kvorum/kvorum/replica"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
 )
 
 // What clients have seen of a member outlasts its process: they must never see an older

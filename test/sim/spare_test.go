@@ -12,11 +12,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/commandpb"
-	"github.com/kvorum/kvorum/leader"
-	"github.com/kvorum/kvorum/replica"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/commandpb"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/consensus/leader"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // With autopilot, all learners are spares, and nothing but the leader's Replacement removes or promotes

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/replica"
+	"github.com/kvorum/kvorum/internal/server/consensus/replica"
 )
 
 // TestSuspicionSeeds lets a single member be wrong about the leader, again and

@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/commandpb"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/commandpb"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // accounts is a simple implementation of users, roles and permissions. It does not

@@ -11,9 +11,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/state"
-	"github.com/kvorum/kvorum/watch"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
+	"github.com/kvorum/kvorum/internal/server/storage/watch"
 )
 
 // change is a change of a key in the model.

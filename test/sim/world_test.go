@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/watch"
+	"github.com/kvorum/kvorum/internal/server/storage/watch"
 )
 
 // setup contains the parameters of a run, which are drawn from its seed.

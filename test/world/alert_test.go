@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 )
 
 // alertCallsMax limits the pending writes of meetFaults. They accumulate during an outage, whereas failingPacketsMax assumes a
@@ -81,7 +81,7 @@ func (p *program) putOnce(ctx context.Context) error {
 func (p *program) grantOnce(ctx context.Context) error {
 	id := 1<<40 + p.w.unique.Add(1)
 	_, err := cluster.Of(p.client.Etcd()).Store.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 3})
-	if coord.Is(err, rpctypes.ErrLeaseExist) {
+	if kvstore.Is(err, rpctypes.ErrLeaseExist) {
 		return fmt.Errorf("a grant of %s has found its own lease %d", p.name, id)
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A balancer stands for HAProxy or Envoy. It checks /readyz as the manual requires, and chooses the ready members in

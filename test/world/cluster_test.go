@@ -13,9 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/proxy"
+	"github.com/kvorum/kvorum/internal/proxy"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 	"github.com/kvorum/kvorum/test/internal/harness/virtual"
 )
 
@@ -63,7 +63,7 @@ func (w *world) runMember(p *process) error {
 	if w.has(withBackups) && isOfCluster {
 		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
 	}
-	running, err := virtual.Start(knob.WithDelay(p.ctx, p.delay), virtual.Options{
+	running, err := virtual.Start(simhook.WithDelay(p.ctx, p.delay), virtual.Options{
 		Flags: flags, Sockets: p.sockets, Logger: w.logger(p.name), Ready: func() { p.ready.Store(true) },
 	})
 	must(err)
@@ -90,8 +90,8 @@ func (w *world) runMember(p *process) error {
 
 // delay holds up a loop of a member that is frozen or slow. The network of a thawed member works up to 100 ms before its
 // loops do, so requests can arrive before the tick that notices the freeze.
-func (p *process) delay(at knob.Point) {
-	if at == knob.BeforeApply && p.lags.Load() > 0 {
+func (p *process) delay(at simhook.Point) {
+	if at == simhook.BeforeApply && p.lags.Load() > 0 {
 		time.Sleep(between(p.w.newRandom(), 0, 400*time.Millisecond))
 	}
 	for p.freezes.Load() > 0 && !p.isKilled() && pause.For(p.w.ctx, 100*time.Millisecond) {

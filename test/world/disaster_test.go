@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/archive"
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/server/restore"
+	"github.com/kvorum/kvorum/internal/backup/archive"
+	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/server/restore"
 )
 
 func loseDisk(w *world, target string, length time.Duration) {

@@ -10,7 +10,7 @@
 // the runs have automatic backups, and half a TCP or HTTP/2 load balancer. In a fifth, members and their direct clients
 // use TLS with certificates of half a minute. In another fifth, clients list an address at which a foreign cluster may start.
 //
-// Most runs lower some limits of package knob to a few events, keys or bytes, so that small data overflows queues, and is
+// Most runs lower some limits of package simhook to a few events, keys or bytes, so that small data overflows queues, and is
 // read, sent and written in pieces. Others let a few clients count as a large fleet, or wait for admission slots. The same package
 // delays the loops of a member that is frozen or slow.
 //

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // errPanic ends the context of a process whose main function is about to panic.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // fleetNames alternate between the three kinds of machine. They include programNames and agentNames.

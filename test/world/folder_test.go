@@ -16,10 +16,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/format/releasekey"
-	recipe "github.com/kvorum/kvorum/internal/recipe/release"
+	recipe "github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 // settings is the content of the folder, by the names of its keys. Each name has one kind of writer, because an edit of a
@@ -154,13 +154,13 @@ func (w *world) maintainFolder() {
 func (w *world) hasNoPublisher(prefix string) bool {
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
-	r, err := w.observer.Etcd().Get(ctx, releasekey.Root+prefix+releasekey.Marker+releasekey.Lock)
+	r, err := w.observer.Etcd().Get(ctx, keyspace.Releases+prefix+keyspace.ReleaseMarker+keyspace.ReleaseLock)
 	return err == nil && r.Count == 0
 }
 
 // unfinishedRelease returns the number of a folder's release that is only partly written, or 0.
 func (w *world) unfinishedRelease(prefix string) int64 {
-	if w.Limits[knob.ReleaseStep.Name] == 0 {
+	if w.Limits[simhook.ReleaseStep.Name] == 0 {
 		return 0 // each release fits into one transaction
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)

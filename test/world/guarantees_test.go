@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A guarantee has its number in docs/guides/reliability.md.

@@ -13,9 +13,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/format/quotaclass"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 // usage holds the amounts of the resources that could leak, by name.
@@ -139,7 +139,7 @@ func (u usage) addStored(w *world) error {
 	var idLeases, idKeys int
 	u["leases"] = 0
 	for _, l := range leases.Leases {
-		if quotaclass.OfLease(int64(l.ID)) == quotaclass.ProducerLease {
+		if keyspace.ClassOfLease(int64(l.ID)) == keyspace.ProducerLease {
 			idLeases++
 			continue
 		}
@@ -238,7 +238,7 @@ func (u usage) addProcess(m *machine, stacks []stack) {
 		count := s.count
 		switch inner, outer := s.functions[0], s.functions[len(s.functions)-1]; {
 		case inner == "rpc.(*workers).work", outer == "net/http.(*persistConn).writeLoop":
-		case outer == "internal/base/socket.(*pooled).accept", outer == "server.(*startingPort).accept": // some starts leave one for each port
+		case outer == "internal/transport/socket.(*pooled).accept", outer == "server.(*startingPort).accept": // some starts leave one for each port
 		case outer == "net/http.(*persistConn).readLoop" && inner != outer: // otherwise it waits for a body to be closed
 			u["connections of "+owner] -= count
 		case slices.Contains(s.functions, "internal/connect/failover.(*Pool).monitor"):
@@ -292,9 +292,9 @@ func (w *world) countTraffic(ctx context.Context, state string, limit int, appli
 
 // checkIdleTraffic omits the proxy while it still pauses watchers. With a small queue, they catch up long after the load.
 func (w *world) checkIdleTraffic() {
-	pauses := knob.ProxyQueue.Reached()
+	pauses := simhook.ProxyQueue.Reached()
 	w.countTraffic(w.ctx, "idle", idlePacketsMax, func(m *machine) bool {
-		return !m.isExcused() && (m.name != proxyName || knob.ProxyQueue.Reached() == pauses)
+		return !m.isExcused() && (m.name != proxyName || simhook.ProxyQueue.Reached() == pauses)
 	})
 }
 

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/server"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
-	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/internal/transport/socket"
 )
 
 // restartDelay is how long a supervisor waits after its process has ended.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
 )
 
 // The users, and what the team "shop" owns.
@@ -43,12 +43,12 @@ func (p *process) command(ctx context.Context, user, input string, args ...strin
 		args = append(args, "--cacert="+files.CA, "--cert="+files.Cert, "--key="+files.Key)
 	}
 	var stdout, stderr bytes.Buffer
-	root := ctl.New("kvorum")
+	root := clientcmd.New("kvorum")
 	root.SetArgs(args)
 	root.SetIn(strings.NewReader(input))
 	root.SetOut(&stdout)
 	root.SetErr(io.MultiWriter(&stderr, p.w.output(p.name)))
-	if code := ctl.Run(ctx, root); code != 0 {
+	if code := clientcmd.Run(ctx, root); code != 0 {
 		lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
 		return stdout.String(), fmt.Errorf("%s: exit code %d: %s", args[0], code, strings.Join(lines[max(0, len(lines)-3):], " "))
 	}

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 // The machines that only planned runs use.
@@ -79,10 +79,10 @@ func (g *generator) fitSetupToTenants() {
 	// The tenants' queue has hundreds of leases and thousands of keys. With a round trip for each, the leases that end together after
 	// an election would delay jobs for seconds, and each read of the root folder would take minutes.
 	if g.has(withDistance) {
-		delete(g.Limits, knob.LeaseExpiry.Name)
+		delete(g.Limits, simhook.LeaseExpiry.Name)
 	}
 	if g.has(withRootFolder) {
-		delete(g.Limits, knob.FolderPage.Name)
+		delete(g.Limits, simhook.FolderPage.Name)
 	}
 }
 

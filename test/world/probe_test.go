@@ -8,9 +8,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 const (
@@ -34,7 +34,7 @@ func (w *world) leeway() time.Duration {
 
 // watchFailoverTime allows an idle watch in a large fleet the five seconds of docs/reference/scale.md to leave its member, instead of one.
 func (w *world) watchFailoverTime() time.Duration {
-	if w.Limits[knob.PacedClients.Name] > 0 {
+	if w.Limits[simhook.PacedClients.Name] > 0 {
 		return failoverTime + 4*time.Second
 	}
 	return failoverTime

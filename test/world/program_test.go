@@ -17,12 +17,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	recipe "github.com/kvorum/kvorum/internal/recipe/release"
-	"github.com/kvorum/kvorum/internal/recipe/tenure"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/connect/tenure"
+	recipe "github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/shell"
 	"github.com/kvorum/kvorum/test/internal/model"
 )
 
@@ -200,7 +200,7 @@ func (p *program) work(ctx context.Context) error {
 		p.w.jobs.delivered(string(j.Body), j.ID, true)
 		return nil
 	}, &client.WorkOptions{TTL: ttl, Concurrency: p.concurrency()})
-	isLockedOut := coord.NeedsLogin(err) && p.w.excuses("a worker with an outdated password", p.mayHaveWrongPassword())
+	isLockedOut := kvstore.NeedsLogin(err) && p.w.excuses("a worker with an outdated password", p.mayHaveWrongPassword())
 	if ctx.Err() == nil && !isLockedOut { // the supervisor would hide this
 		p.w.broken(progress, fmt.Errorf("the worker of %s has stopped: %w", p.name, err))
 	}

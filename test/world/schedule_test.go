@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 // A schedule describes a run.
@@ -19,7 +19,7 @@ type schedule struct {
 	Pause   duration       `json:",omitempty"` // the least time without a fault after each burst
 	Setup   []string       // the options that are on
 	Without []string       `json:",omitempty"` // the workloads that are off
-	Limits  map[string]int `json:",omitempty"` // those of package knob that are lowered
+	Limits  map[string]int `json:",omitempty"` // those of package simhook that are lowered
 	Steps   []step         // by burst; those of one burst may overlap
 
 	// Strict leaves no margin in the times of a single fault and in the resources of clients. The schedules that run before
@@ -221,12 +221,12 @@ func (g *generator) drawLimits() {
 		return
 	}
 	g.Limits = map[string]int{}
-	for _, limit := range knob.Limits {
+	for _, limit := range simhook.Limits {
 		switch random := g.randomFor(limit.Name); {
 		case random.IntN(2) == 0:
 		case strings.HasSuffix(limit.Name, "-bytes"):
 			g.Limits[limit.Name] = 1 << random.IntN(11)
-		case limit == knob.PacedClients: // the interval may then settle anywhere below its maximum
+		case limit == simhook.PacedClients: // the interval may then settle anywhere below its maximum
 			g.Limits[limit.Name] = 1 << random.IntN(6)
 		default:
 			g.Limits[limit.Name] = pick(random, []int{1, 1, 2, 3})

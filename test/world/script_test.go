@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A script uses the programs' keys, lock and queue through the commands or one of the HTTP APIs, so the same checkers apply to it.

@@ -125,10 +125,10 @@ func (m *machine) metrics(timeout time.Duration) (map[string]int, error) {
 
 // watchersOf has the functions that wait for events while the load is stopped, and the number of watchers that each call holds.
 var watchersOf = map[string]int{
-	"internal/connect/view.(*watcher).run":        1,
-	"internal/recipe/longpoll.firstEvent":         1,
-	"internal/recipe/queue.(*queue).reserveRound": 3,
-	"test/world.grpcProtocol.watch":               1,
+	"internal/connect/view.(*watcher).run":         1,
+	"internal/feature/route/longpoll.firstEvent":   1,
+	"internal/feature/queue.(*queue).reserveRound": 3,
+	"test/world.grpcProtocol.watch":                1,
 }
 
 // After a renaming, each run would otherwise report leaked watchers. A program contains the names of its functions for stack traces.

@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	faults "github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	faults "github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/test/internal/model"
 )
 
@@ -87,7 +87,7 @@ func (s session) mayFail(ctx context.Context, request proto.Message, err error) 
 	// A generated renewal bypasses the layer of the client that repeats it.
 	_, isRenewal := request.(*pb.LeaseKeepAliveRequest)
 	// The generator knows no quotas, so the careless team reaches its own without any planned work.
-	isOverQuota := s.user == carelessName && (coord.Is(err, faults.LeaseQuota) || coord.Is(err, faults.NoSpace))
+	isOverQuota := s.user == carelessName && (kvstore.Is(err, faults.LeaseQuota) || kvstore.Is(err, faults.NoSpace))
 	// A write that fails in any case may end with an uncertain error, since clusters do not record that refusal.
 	isFutile := s.client.Access.IsFutileWrite(request) && ctx.Err() == nil
 	return s.w.exempts("a failed renewal on a stream of its own", isRenewal) ||

@@ -12,7 +12,7 @@ import (
 )
 
 // detectStandstill ends the process if virtual time has not advanced for a real minute, and prints the goroutines that
-// prevent it. Usually one of them waits for a sync.Mutex whose holder waits for the network: use package longlock there.
+// prevent it. Usually one of them waits for a sync.Mutex whose holder waits for the network: use package wake there.
 //
 // While any of them can run, the host may just be overloaded, so the limit is ten minutes.
 func detectStandstill(seconds *atomic.Int64) {
@@ -61,7 +61,7 @@ func TestIsStoppedByGRPC(t *testing.T) {
 			"internal/sync.runtime_SemacquireMutex(0x0?, 0x0?, 0x0?)\n\truntime/sema.go:95 +0x25\n" +
 			"sync.(*Mutex).Lock(...)\n\tsync/mutex.go:46\n" + function + "(0x1)\n\tfile.go:1 +0x1\n"
 	}
-	inGRPC, inProduct := waits("google.golang.org/grpc.(*clientStream).withRetry"), waits("github.com/kvorum/kvorum/watch.(*Hub).Publish")
+	inGRPC, inProduct := waits("google.golang.org/grpc.(*clientStream).withRetry"), waits("github.com/kvorum/kvorum/internal/server/storage/watch.(*Hub).Publish")
 	for output, want := range map[string]bool{inGRPC: true, inGRPC + inGRPC: true, inProduct: false, inGRPC + inProduct: false, "panic": false} {
 		if isStoppedByGRPC(output) != want {
 			t.Errorf("got %t for %s", !want, output)

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/base/knob"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 // A tally counts what has happened in a run, or in all runs of a campaign.
@@ -67,7 +67,7 @@ func (w *world) printTally() {
 	t.add(simulatedTime, int64(w.now().Seconds()))
 	w.tallyHistory()
 	w.tallyJobs()
-	for _, limit := range knob.Limits {
+	for _, limit := range simhook.Limits {
 		t.add(lowered+limit.Name, int64(min(1, w.Limits[limit.Name])))
 		t.add(reached+limit.Name, limit.Reached())
 	}
@@ -119,7 +119,7 @@ func (t *tally) missing(usesAll bool) (names []string) {
 			names = append(names, a.name)
 		}
 	}
-	for _, limit := range knob.Limits {
+	for _, limit := range simhook.Limits {
 		if expectsAll && t.get(reached+limit.Name) == 0 {
 			names = append(names, limit.Name)
 		}
@@ -136,7 +136,7 @@ func TestTally_FindsWhatNeverTookEffect(t *testing.T) {
 		t.Errorf("a short campaign misses %v", got)
 	}
 	total.add(passedRuns, enoughRuns)
-	if got := total.missing(true); slices.Contains(got, "kill") || !slices.Contains(got, "freeze") || !slices.Contains(got, knob.ViewPage.Name) {
+	if got := total.missing(true); slices.Contains(got, "kill") || !slices.Contains(got, "freeze") || !slices.Contains(got, simhook.ViewPage.Name) {
 		t.Errorf("a long campaign misses %v", got)
 	}
 }

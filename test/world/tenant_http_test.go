@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // httpFrontend uses /api/v1 through the proxy, and follows the rules of docs/guides/reliability.md.

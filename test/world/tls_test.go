@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
 )
 
 // certificateLifetime is shorter than any run, so a process that keeps its first certificate cannot reconnect.

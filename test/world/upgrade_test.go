@@ -9,12 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/member"
-	"github.com/kvorum/kvorum/server/bootstrap"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
+	"github.com/kvorum/kvorum/internal/server/bootstrap"
+	"github.com/kvorum/kvorum/internal/server/consensus/member"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // heldFormat is the last data format in which members and proxies compete for a queue.

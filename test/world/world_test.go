@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
 )
 
@@ -122,7 +122,7 @@ func newWorld(s schedule, dir string, log io.Writer) *world {
 	w.addMachines(foreignName, readerName, idlerName, directProbeName, proxyProbeName)
 	w.addMachines(tenantNames...)
 	w.addMachines(extraMemberName, podName, podProxyName)
-	for _, limit := range knob.Limits {
+	for _, limit := range simhook.Limits {
 		limit.Lower(s.Limits[limit.Name])
 	}
 	slog.SetDefault(w.logger("client"))

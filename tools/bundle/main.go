@@ -1,7 +1,7 @@
 // Bundle builds the web console: it joins the modules and style sheets of a
 // source folder into one script and one style sheet.
 //
-//	go run -C tools ./bundle ../console/src ../console/dist
+//	go run -C tools ./bundle ../console/src ../internal/server/api/console/dist
 package main
 
 import (

@@ -11,7 +11,7 @@ import (
 
 const (
 	source = "../../console/src"
-	target = "../../console/dist"
+	target = "../../internal/server/api/console/dist"
 
 	compressedBytesMax = 150 << 10
 )
@@ -31,12 +31,12 @@ func TestDistIsCurrent(t *testing.T) {
 			t.Fatal(err)
 		}
 		if built, ok := files[entry.Name()]; !ok || !bytes.Equal(built, committed) {
-			t.Errorf("console/dist/%s is not what console/src builds: run make console", entry.Name())
+			t.Errorf("internal/server/api/console/dist/%s is not what console/src builds: run make console", entry.Name())
 		}
 		delete(files, entry.Name())
 	}
 	for name := range files {
-		t.Errorf("console/dist/%s is missing: run make console", name)
+		t.Errorf("internal/server/api/console/dist/%s is missing: run make console", name)
 	}
 }
 

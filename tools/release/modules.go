@@ -89,7 +89,7 @@ func licencesOf(source, binary string) ([]byte, error) {
 			return nil, fmt.Errorf("module %s has no licence", path)
 		}
 	}
-	console, err := os.ReadFile(filepath.Join(source, "console", "dist", "licences.txt"))
+	console, err := os.ReadFile(filepath.Join(source, "internal/server/api/console/dist/licences.txt"))
 	fmt.Fprintf(&all, "==== the libraries and fonts of the web console\n\n%s", console)
 	return all.Bytes(), err
 }

@@ -36,7 +36,7 @@ func checkPublishable(source, tag, image string) error {
 		problems = append(problems, fmt.Errorf("the current commit does not have the tag %s", tag))
 	}
 	if tag != r.version {
-		problems = append(problems, fmt.Errorf("the tag is %s, but the version in internal/base/build is %s", tag, r.version))
+		problems = append(problems, fmt.Errorf("the tag is %s, but the version in internal/system/buildinfo is %s", tag, r.version))
 	}
 	if heading := "## " + strings.TrimPrefix(tag, "v"); !slices.Contains(strings.Split(string(changelog), "\n"), heading) {
 		problems = append(problems, fmt.Errorf("CHANGELOG.md needs the heading %q, without a remark", heading))

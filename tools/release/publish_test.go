@@ -48,7 +48,7 @@ func TestPublish_RequiresACleanTaggedVersion(t *testing.T) {
 	run("commit", "--quiet", "--all", "-m", "second")
 	want("v1.2.3", "does not have the tag")
 	run("tag", "v1.2.4")
-	want("v1.2.4", "the version in internal/base/build is v1.2.3")
+	want("v1.2.4", "the version in internal/system/buildinfo is v1.2.3")
 	run("tag", "--force", "--annotate", "-m", "1.2.3", "v1.2.3")
 	must(t, checkPublishable(dir, "v1.2.3", "example.com/kvorum"))
 }

@@ -31,7 +31,7 @@ func (b *builder) compile(dir, system, arch string) error {
 	if err != nil {
 		return err
 	}
-	const variables = "github.com/kvorum/kvorum/internal/base/build"
+	const variables = "github.com/kvorum/kvorum/internal/system/buildinfo"
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary,
 		"-ldflags", fmt.Sprintf("-s -w -X %s.version=%s -X %s.commit=%s", variables, b.version, variables, b.commit),
 		"./cmd/kvorum")

@@ -7,12 +7,12 @@ import (
 	"io"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/connect/permission"
-	"github.com/kvorum/kvorum/internal/format/subject"
-	"github.com/kvorum/kvorum/internal/recipe/lock"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/feature/lock"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
+	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
 // A Kind is services, queues or locks, which grants and quotas select by name.
@@ -26,8 +26,8 @@ type Kind struct {
 
 // The kinds that the flags --service, --queue and --lock select.
 var (
-	Services = Kind{"service", []string{subject.Services}, checkService, Service, subject.ServicePrefixes}
-	Queues   = Kind{"queue", []string{subject.Queues}, checkQueue, Queue, queuePrefixes}
+	Services = Kind{"service", []string{keyspace.Services}, checkService, Service, keyspace.ServicePrefixes}
+	Queues   = Kind{"queue", []string{keyspace.Queues}, checkQueue, Queue, queuePrefixes}
 	Locks    = Kind{"lock", []string{"", lock.ClientPrefix}, checkLock, Lock, lockPrefixes}
 )
 
@@ -84,7 +84,7 @@ func checkLock(name string) error {
 	return nil
 }
 
-func queuePrefixes(name string) []string { return []string{subject.QueuePrefix(name)} }
+func queuePrefixes(name string) []string { return []string{keyspace.QueuePrefix(name)} }
 
 func lockPrefixes(name string) []string {
 	entries, clients := lock.Prefixes(name)

@@ -7,15 +7,14 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/permission"
-	"github.com/kvorum/kvorum/internal/recipe/lock"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/recipe/queue"
-	"github.com/kvorum/kvorum/internal/recipe/release"
-	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/feature/lock"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
 // A Subject is the keys that one "role grant-permission" covers.
@@ -71,7 +70,7 @@ func SomeReports() Subject {
 }
 
 func named(kind, name string, ranges ...permission.Range) Subject {
-	return Subject{Title: kind + " " + name, Ranges: ranges, arguments: grant.Subject{}.Named("--"+kind, name).Arguments("")}
+	return Subject{Title: kind + " " + name, Ranges: ranges, arguments: permission.Subject{}.Named("--"+kind, name).Arguments("")}
 }
 
 // Key returns the subject for one key.
@@ -85,15 +84,15 @@ func Keys(r permission.Range) Subject {
 	s := Subject{Ranges: []permission.Range{r}}
 	switch {
 	case r.To == "" && r.From <= permission.LowestKey:
-		s.Title, s.arguments = "whole store", grant.Prefix("").Arguments("")
+		s.Title, s.arguments = "whole store", permission.PrefixSubject("").Arguments("")
 	case r.To == r.From+permission.LowestKey:
-		s.Title, s.arguments = "key "+r.From, grant.Key(r.From).Arguments("")
+		s.Title, s.arguments = "key "+r.From, permission.KeySubject(r.From).Arguments("")
 	case r.To == "":
-		s.Title, s.arguments = "keys from "+r.From, "--from-key "+grant.Key(r.From).Arguments("")
+		s.Title, s.arguments = "keys from "+r.From, "--from-key "+permission.KeySubject(r.From).Arguments("")
 	case r == permission.PrefixRange(r.From):
-		s.Title, s.arguments = "prefix "+r.From, grant.Prefix(r.From).Arguments("")
+		s.Title, s.arguments = "prefix "+r.From, permission.PrefixSubject(r.From).Arguments("")
 	default:
-		s.Title, s.arguments = "keys from "+r.From+" up to "+r.To, grant.Range(r.From, r.To).Arguments("")
+		s.Title, s.arguments = "keys from "+r.From+" up to "+r.To, permission.RangeSubject(r.From, r.To).Arguments("")
 	}
 	return s
 }
@@ -117,7 +116,7 @@ type Need struct {
 }
 
 // RootName is the name of the user that authentication requires, and of the role that permits everything.
-const RootName = grant.RootName
+const RootName = permission.RootName
 
 // The built-in roles.
 var (
@@ -146,9 +145,9 @@ func ForOps(ops ...clientv3.Op) (needs []Need) {
 
 func (n Need) permission() string {
 	if n.write {
-		return grant.ReadWrite
+		return permission.ReadWrite
 	}
-	return grant.Read
+	return permission.Read
 }
 
 // Advice says how a user gets what it needs, usually with a command line that begins with program. If the name of the
@@ -176,7 +175,7 @@ func (n Need) Advice(program, user, role string) string {
 	}
 	placeholder := ""
 	if role == "" {
-		placeholder = ", which takes the place of " + grant.AnyRole
+		placeholder = ", which takes the place of " + permission.AnyRole
 	}
 	return fmt.Sprintf("To grant %s permission on the %s to one of the user's roles%s:\n  %s",
 		n.permission(), title, placeholder, n.Command(program, role))
@@ -184,7 +183,7 @@ func (n Need) Advice(program, user, role string) string {
 
 // Command returns the command line that grants a need of Read or Write to a role, or to a placeholder if role is empty.
 func (n Need) Command(program, role string) string {
-	return grant.Command(program, cmp.Or(role, grant.AnyRole), n.permission(), n.subject.arguments)
+	return permission.GrantCommand(program, cmp.Or(role, permission.AnyRole), n.permission(), n.subject.arguments)
 }
 
 // Describe describes a range for people.

@@ -25,11 +25,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/when"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
 
 // Endpoint is the address of a member or proxy.
@@ -44,7 +44,7 @@ type Options struct {
 	TLS         func() *tls.Config // called for each connection; default, or nil result: the system's CAs
 	DialTimeout time.Duration      // default: none
 	Token       string             // takes precedence over Login
-	Login       *coord.Login       // default: none
+	Login       *kvstore.Login     // default: none
 	Pool        *failover.Pool     // has the same endpoints in the same order; default: one without probes
 	Dialer      *resolve.Dialer    // default: one for the network of the operating system
 }
@@ -220,11 +220,11 @@ func (c *Client) do(ctx context.Context, q Request) (Response, error) {
 			return r, rejection(q, r)
 		}
 		c.options.Login.Forget(token)
-		wait, _ := when.ParseDuration(q.Query.Get("wait"))
+		wait, _ := timeparse.ParseDuration(q.Query.Get("wait"))
 		if waited := time.Since(r.Sent); wait > 0 && waited > expiryDelay {
 			attempt, q.Query = 1, maps.Clone(q.Query)
 			q.Query.Set("wait", max(0, wait-waited).String())
-		} else if attempt >= coord.TokenAttempts {
+		} else if attempt >= kvstore.TokenAttempts {
 			return r, rejection(q, r)
 		}
 	}
@@ -234,7 +234,7 @@ func rejection(q Request, r Response) error {
 	if r.Status < http.StatusBadRequest {
 		return nil
 	}
-	var body coord.ErrorBody
+	var body kvstore.ErrorBody
 	_ = json.Unmarshal(r.Body, &body) // anything else is not from the API
 	return &Error{Response: r, Path: q.path(), Message: body.Error, Code: codes.Code(body.Code), Grants: body.Grants}
 }
@@ -333,7 +333,7 @@ func (q Request) path() string {
 	if strings.HasPrefix(q.Path, "/") {
 		return q.Path
 	}
-	return coord.Prefix + q.Path
+	return kvstore.Prefix + q.Path
 }
 
 func (c *Client) sendTo(ctx context.Context, i int, q Request) (Response, error) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -63,7 +63,7 @@ func TestClient_LogsInAgain(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	})
-	c := New(Options{Login: coord.NewLogin("ann", "pw"), Endpoints: []Endpoint{server}})
+	c := New(Options{Login: kvstore.NewLogin("ann", "pw"), Endpoints: []Endpoint{server}})
 	defer c.Close()
 	for range 2 {
 		if _, err := c.Do(t.Context(), Request{Path: "ls"}); err != nil || logins.Load() != 2 {
@@ -86,7 +86,7 @@ func TestClient_ContinuesALongPollWhoseTokenExpires(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	})
-	c := New(Options{Login: coord.NewLogin("ann", "pw"), Endpoints: []Endpoint{server}})
+	c := New(Options{Login: kvstore.NewLogin("ann", "pw"), Endpoints: []Endpoint{server}})
 	defer c.Close()
 	began, query := time.Now(), url.Values{"wait": {"1h"}}
 	r, err := c.Do(t.Context(), Request{Method: http.MethodPost, Path: "queues/q/take", Query: query})

@@ -1,6 +1,6 @@
 package apiclient
 
-import "github.com/kvorum/kvorum/internal/base/certificate"
+import "github.com/kvorum/kvorum/internal/system/certificate"
 
 // Certificates is the response to GET /api/v1/certificates.
 type Certificates struct {

@@ -3,7 +3,7 @@ package apiclient
 import (
 	"encoding/json"
 
-	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
 )
 
 // Login is the body of POST session.

@@ -1,8 +1,8 @@
 package apiclient
 
 import (
-	"github.com/kvorum/kvorum/internal/format/subject"
-	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 )
 
 // Findings is the problems of the applications that a user may see.
@@ -28,7 +28,7 @@ func (top Top) Usage() health.Usage {
 			continue
 		}
 		u.Prefixes = append(u.Prefixes, health.PrefixUsage{
-			Prefix: p.Name(), Keys: p.Keys, KeysMax: p.KeysMax, OfQueues: subject.InQueues(p.Name()),
+			Prefix: p.Name(), Keys: p.Keys, KeysMax: p.KeysMax, OfQueues: keyspace.InQueues(p.Name()),
 			Bytes: p.Bytes, HistoryBytes: p.HistoryBytes, BytesMax: p.BytesMax, Sender: health.ClientName(p.Sender),
 		})
 	}
@@ -39,7 +39,7 @@ func (top Top) Usage() health.Usage {
 func (q Quotas) Usage() (prefixes []health.PrefixUsage, users []health.ClientUsage) {
 	for _, p := range q.Prefixes {
 		prefixes = append(prefixes, health.PrefixUsage{
-			Prefix: p.Name(), Keys: int64(p.Keys), KeysMax: int64(p.KeysMax), OfQueues: subject.InQueues(p.Name()),
+			Prefix: p.Name(), Keys: int64(p.Keys), KeysMax: int64(p.KeysMax), OfQueues: keyspace.InQueues(p.Name()),
 			Bytes: int64(p.Bytes), HistoryBytes: int64(p.HistoryBytes), BytesMax: int64(p.BytesMax),
 		})
 	}

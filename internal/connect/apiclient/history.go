@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
 )
 
 // Getter sends a GET request to a path below /api/v1/ and decodes the response, which it also returns as it is. Its

@@ -3,7 +3,7 @@ package apiclient
 import (
 	"encoding/json"
 
-	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
 )
 
 // Written is the response to a write of one key.

@@ -1,6 +1,6 @@
 package apiclient
 
-import "github.com/kvorum/kvorum/internal/format/subject"
+import "github.com/kvorum/kvorum/internal/protocol/keyspace"
 
 // Quotas is the response of all routes for quotas and suspensions.
 type Quotas struct {
@@ -17,7 +17,7 @@ func (l Quotas) ChargedBytes(q PrefixQuota) uint64 {
 	if l.FinishedJobsCount {
 		return q.Bytes
 	}
-	return subject.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes)
+	return keyspace.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes)
 }
 
 // PrefixQuota is the usage and the limits of a prefix. A limit of 0 is none.

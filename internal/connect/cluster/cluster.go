@@ -16,15 +16,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
-	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/format/txnlease"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/transport/grpcdial"
+	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
 )
 
 // Defaults that commands and programs share.
@@ -43,13 +43,13 @@ var fixedWindows = []grpc.DialOption{grpc.WithStaticStreamWindowSize(4 << 20), g
 type Conn struct {
 	*clientv3.Client
 
-	Store   coord.Store       // its calls wait for a connection, so give them a deadline
+	Store   kvstore.Store     // its calls wait for a connection, so give them a deadline
 	API     *apiclient.Client // requires a server that serves /api/v1, unlike Client and Store
 	Timeout time.Duration     // for one request
 
 	pool   *failover.Pool
 	dialer *resolve.Dialer
-	login  *coord.Login // nil without a user
+	login  *kvstore.Login // nil without a user
 
 	lackedService atomic.Pointer[time.Time] // see PrefersGRPC
 	longPolls     atomic.Int64              // see AdmitLongPoll
@@ -89,7 +89,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	}
 	var loginOptions []grpc.DialOption
 	if cfg.Username != "" && cfg.Token == "" {
-		c.login = coord.NewLogin(cfg.Username, cfg.Password)
+		c.login = kvstore.NewLogin(cfg.Username, cfg.Password)
 		loginOptions = c.login.DialOptions()
 	}
 	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
@@ -105,11 +105,11 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 		return nil, err
 	}
 	c.pool.Attach(c.ActiveConnection())
-	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
+	c.Store, c.API = kvstore.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
 	c.Store.Holdings, c.Store.Budget = new(heartbeat.Holdings), c.pool.Budget()
 	c.Store.Slots = &slots{client: heartbeatpb.NewTurnsClient(c.Store.Conn)}
 	c.Lease = leases{c.Lease}
-	c.Store.TxnLeases = new(txnlease.Support)
+	c.Store.TxnLeases = new(extension.TxnLeaseSupport)
 	c.Watcher = newWatcher(c)
 	if tlsfiles.HasCertificate(cfg) {
 		c.running.Go(func() { c.pool.FollowCertificate(c.Ctx(), func() *tls.Config { return cfg.TLS }, c.API.Reconnect) })

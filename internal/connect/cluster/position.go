@@ -3,7 +3,7 @@ package cluster
 import (
 	"context"
 
-	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
 // Position returns a recent position for a write over HTTP. Its history ID is 0 if the cluster has reported none in time.

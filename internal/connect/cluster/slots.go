@@ -10,23 +10,23 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 )
 
 // unsupportedMemory is how long a client asks for no admission slots after it has reached a server without them.
 const unsupportedMemory = time.Minute
 
-// slots implements coord.Slots with the gRPC service Turns.
+// slots implements kvstore.Slots with the gRPC service Turns.
 type slots struct {
 	client      heartbeatpb.TurnsClient
 	unsupported atomic.Pointer[time.Time] // when a server last lacked the service; may be nil
 }
 
-func (s *slots) Acquire(ctx context.Context, timeout time.Duration) (coord.Slot, error) {
+func (s *slots) Acquire(ctx context.Context, timeout time.Duration) (kvstore.Slot, error) {
 	if last := s.unsupported.Load(); last != nil && time.Since(*last) < unsupportedMemory {
-		return coord.Slot{Release: func() {}}, nil
+		return kvstore.Slot{Release: func() {}}, nil
 	}
 	for {
 		slot, err := s.queue(failover.Background(ctx), timeout)
@@ -48,7 +48,7 @@ func (s *slots) Acquire(ctx context.Context, timeout time.Duration) (coord.Slot,
 }
 
 // queue waits for a slot at one member.
-func (s *slots) queue(waiting context.Context, timeout time.Duration) (slot coord.Slot, _ error) {
+func (s *slots) queue(waiting context.Context, timeout time.Duration) (slot kvstore.Slot, _ error) {
 	// The slot outlasts the context of the wait. A deadline cannot be extended, so a timer cancels the call.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(waiting))
 	slot.Release = func() { cancel(nil) }

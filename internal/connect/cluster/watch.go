@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
@@ -162,7 +162,7 @@ func (s watchStream) Recv() (*pb.WatchResponse, error) {
 	case r.Created && (r.CancelReason != "" || r.CompactRevision == 0): // see watcher
 		r.Canceled, r.CancelReason = false, cmp.Or(r.CancelReason, "the server has rejected the watch")
 	case r.CancelReason != "" && r.CompactRevision == 0:
-		r.Canceled, r.CancelReason = false, coord.ParseCancelReason(r.CancelReason).Message()
+		r.Canceled, r.CancelReason = false, kvstore.ParseCancelReason(r.CancelReason).Message()
 	}
 	return r, err
 }

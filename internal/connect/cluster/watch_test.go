@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 )
 
 // denyingServer rejects the watchers of the key "denied". Just before, it cancels the first watcher for a compaction.
@@ -49,7 +49,7 @@ func (s denyingServer) Recv() (*pb.WatchResponse, error) {
 func TestWatch_ReturnsARejectionWhileTheLastWatcherEnds(t *testing.T) {
 	for range 1000 { // the order of goroutines varies
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatcher(&Conn{Client: clientv3.NewCtxClient(t.Context()), Store: coord.Store{Watch: denyingServer{}}})
+			w := newWatcher(&Conn{Client: clientv3.NewCtxClient(t.Context()), Store: kvstore.Store{Watch: denyingServer{}}})
 			defer time.AfterFunc(time.Minute, func() { panic("the library has deadlocked") }).Stop()
 			defer w.Close()
 			first := w.Watch(t.Context(), "permitted")

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/protocol/pace"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 type backgroundKey struct{}

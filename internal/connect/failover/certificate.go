@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // The client's certificate is read at random intervals between certificateInterval and twice that, so that a fleet whose

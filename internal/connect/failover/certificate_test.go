@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 func TestReconnect_InterruptsNoRequest(t *testing.T) {

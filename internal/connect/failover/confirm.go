@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
 // unconfirmed returns the endpoints that a write should avoid if it cannot be repeated. A member that is cut off passes

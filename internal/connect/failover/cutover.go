@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // In a cutover, the source rejects writes from the promotion until the operator has redirected its clients. A program

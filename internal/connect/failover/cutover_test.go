@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
 func TestOutlastCutover_WaitsOnlyWhileACutoverIsLikely(t *testing.T) {

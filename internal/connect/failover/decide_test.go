@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/kvorum/kvorum/fault"
-	_ "github.com/kvorum/kvorum/internal/format/electionpb"
-	_ "github.com/kvorum/kvorum/internal/format/lockpb"
+	_ "github.com/kvorum/kvorum/internal/protocol/electionpb"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	_ "github.com/kvorum/kvorum/internal/protocol/lockpb"
 )
 
 func TestDecide(t *testing.T) {

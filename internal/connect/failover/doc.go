@@ -54,7 +54,7 @@
 //     This loop outlasts an outage of all members. Each iteration gets a new ID, so the inner loops must not return that
 //     error after an attempt that may have been executed. The library also repeats any call that ends with the code
 //     Canceled or DeadlineExceeded before its context does, so Pool.invoke hides those codes.
-//  2. Package coord logs in and repeats a put whose token was rejected. Only it knows the password.
+//  2. Package kvstore logs in and repeats a put whose token was rejected. Only it knows the password.
 //  3. Pool.write gives the put an ID and a position. If the first attempt is rejected because that position is too old,
 //     it starts over with a new one. It also starts over while a cutover is in progress (cutover.go).
 //  4. Pool.writeOnce repeats a put whose outcome is uncertain, with the same ID, for at most repeatTimeout. Before each

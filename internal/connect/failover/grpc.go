@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/requestid"
-	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // DialOptions make a gRPC connection send its calls through the pool. Its resolver must report the pool's addresses.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/format/owncluster"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // Safety says when an HTTP request that may have reached an endpoint is sent to another one (F1).
@@ -166,10 +166,10 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { remote = info.Conn.RemoteAddr() }}
 	r = r.Clone(httptrace.WithClientTrace(r.Context(), trace))
 	if !expected.IsZero() {
-		r.Header.Set(owncluster.Header, expected.String())
+		r.Header.Set(extension.ClusterHeader, expected.String())
 	}
 	response, err := t.inner.RoundTrip(r)
-	if err == nil && response.Header.Get(owncluster.Header) != "" {
+	if err == nil && response.Header.Get(extension.ClusterHeader) != "" {
 		response.Body.Close()
 		response, err = nil, errForeignHTTP
 	}
@@ -182,7 +182,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // errForeignHTTP is a DialError, because the request has not reached its cluster.
-var errForeignHTTP error = DialError{owncluster.Foreign}
+var errForeignHTTP error = DialError{extension.ForeignCluster}
 
 // DialError marks an error of a custom dialer, such as a failed handshake.
 type DialError struct{ Err error }

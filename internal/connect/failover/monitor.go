@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // A failed probe does not show that another endpoint would be better: the cluster may be electing a leader, or be overloaded, or the

@@ -12,10 +12,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // Options configures a Pool. The zero value suits a program.

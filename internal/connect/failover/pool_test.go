@@ -24,12 +24,12 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/format/owncluster"
-	"github.com/kvorum/kvorum/internal/format/requestid"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // member is a server that responds to each call with an empty message, except to watches.
@@ -63,8 +63,8 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	var response any = &emptypb.Empty{}
 	delay, isProbe := time.Duration(m.distance.Load()), method == healthpb.Health_Check_FullMethodName
 	if l := m.lineage.Load(); l != nil {
-		s.SetTrailer(metadata.Pairs(owncluster.Trailer, string(l.Append(nil))))
-		if expected := metadata.ValueFromIncomingContext(s.Context(), owncluster.Header); owncluster.Check(strings.Join(expected, ""), l.ID) != nil {
+		s.SetTrailer(metadata.Pairs(extension.LineageTrailer, string(l.Append(nil))))
+		if expected := metadata.ValueFromIncomingContext(s.Context(), extension.ClusterHeader); extension.CheckCluster(strings.Join(expected, ""), l.ID) != nil {
 			return errForeign
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
 // A cluster remembers request IDs only for a while. A member that finds no record of an ID must know whether the write is new, or

@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/format/queuepb"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 )
 
 // A rule says what happens to a gRPC call whose member fails.

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
 
 // searchConnections is the number of new connections on which a pool with one endpoint searches for its lineage. If a balancer

@@ -3,7 +3,7 @@ package failover
 import (
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // One address may lead to several members, through a balancer or a name with several addresses. If the connection to it ends at a

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/protocol/pace"
 )
 
 func TestJudge(t *testing.T) {

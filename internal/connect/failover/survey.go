@@ -15,12 +15,12 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/format/owncluster"
-	"github.com/kvorum/kvorum/internal/format/requestid"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // A pool uses one lineage (F4). Each request names it, and a member of another one rejects the request. So there is no time
@@ -34,7 +34,7 @@ import (
 // Members of version 0.7 neither report a lineage nor reject requests. Their positions reveal a part of their history ID,
 // so the pool can find that one is an outsider, and then rejects the requests for it by itself.
 
-var errForeign = statusOf(owncluster.Foreign)
+var errForeign = statusOf(extension.ForeignCluster)
 
 // ownCluster is the result of the surveys.
 type ownCluster struct {
@@ -51,7 +51,7 @@ func (o *ownCluster) differs(id lineage.ID) bool { return o.lineage.ID.Differs(i
 func (o *ownCluster) adopt(l lineage.Choice) {
 	o.lineage, o.expected = l, nil
 	if !l.ID.IsZero() {
-		o.expected = metadata.Pairs(owncluster.Header, l.ID.String())
+		o.expected = metadata.Pairs(extension.ClusterHeader, l.ID.String())
 	}
 }
 
@@ -218,7 +218,7 @@ func replyOf(trailer metadata.MD) (r reply, position requestid.Position) {
 	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {
 		position = requestid.ParsePosition(texts[0])
 	}
-	values := trailer[owncluster.Trailer]
+	values := trailer[extension.LineageTrailer]
 	if len(values) == 0 {
 		return reply{fingerprint: uninverted(position.History), unsupported: position.History == 0}, position
 	}

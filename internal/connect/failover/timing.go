@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/protocol/pace"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // With fixed times, the probes of idle clients would grow with their number, and would overload a member just when it is slow. So a

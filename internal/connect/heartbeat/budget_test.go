@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 )
 
 func TestBudget_DelaysNothingAtAServerWithoutAnInterval(t *testing.T) {

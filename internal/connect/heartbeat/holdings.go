@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/pace"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // ErrUnconfirmed reports an outage while the call that replaces a missed heartbeat is still pending.

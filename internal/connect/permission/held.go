@@ -10,8 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 )
 
 // ClipHeader asks a proxy with a namespace to narrow the permissions of a role that extend beyond it, instead of omitting them.
@@ -48,7 +47,7 @@ func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) 
 		var trailer metadata.MD
 		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name}, grpc.Trailer(&trailer))
 		h.mayLackSome = h.mayLackSome || (err == nil && trailer[WholeTrailer] == nil)
-		if err != nil && !coord.Is(err, rpctypes.ErrRoleNotFound) { // a built-in role need not exist
+		if err != nil && !kvstore.Is(err, rpctypes.ErrRoleNotFound) { // a built-in role need not exist
 			return Held{}, rpctypes.Error(err)
 		}
 		for _, permitted := range role.GetPerm() {
@@ -65,7 +64,7 @@ func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) 
 }
 
 // IsRoot reports whether the user may do everything.
-func (h Held) IsRoot() bool { return slices.Contains(h.Roles, grant.RootName) }
+func (h Held) IsRoot() bool { return slices.Contains(h.Roles, RootName) }
 
 func (h Held) reads(prefix string) bool {
 	_, gap := PrefixRange(prefix).CoveredBy(h.Read)

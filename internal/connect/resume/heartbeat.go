@@ -3,9 +3,9 @@ package resume
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/pace"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // heartbeats is the state of the heartbeats of one connection.

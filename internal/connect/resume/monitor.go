@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // Keepalive pings do not show that a watch works, because an HTTP/2 balancer responds to them for a frozen member. So

@@ -37,9 +37,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // Options configures a Stream. Open and Resumes are required.
@@ -170,10 +170,10 @@ func (s *Stream) Ordering() Ordering {
 
 // resumes reports whether to replace a connection. A token that no watcher was accepted with is already a new one.
 func (s *Stream) resumes(err error, accepted bool) bool {
-	if s.options.LogsIn && accepted && coord.NeedsLogin(err) {
+	if s.options.LogsIn && accepted && kvstore.NeedsLogin(err) {
 		return true
 	}
-	if !coord.Is(err, rpctypes.ErrNoLeader) {
+	if !kvstore.Is(err, rpctypes.ErrNoLeader) {
 		return s.options.Resumes(err)
 	}
 	if s.options.LeaderWait == 0 && requiresLeader(s.ctx) {

@@ -6,8 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
 
 // A checkpoint says which store a copy has followed, and how far.
@@ -25,7 +25,7 @@ func (p *checkpoint) isReplacedBy(now lineage.StoreRevision) bool {
 }
 
 // restart reads all keys, and passes them to Options.Apply.
-func (p *checkpoint) restart(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
+func (p *checkpoint) restart(ctx context.Context, store kvstore.Store, o Options, lineageID lineage.ID) error {
 	began := time.Now()
 	kvs, header, err := Read(ctx, store, o.Key, o.End, store.BackgroundTimeout(o.Timeout))
 	if err == nil && len(kvs) == 0 && o.End != "" && !lineageID.IsZero() {
@@ -47,7 +47,7 @@ func (p *checkpoint) restart(ctx context.Context, store coord.Store, o Options, 
 }
 
 // confirmLineage returns ErrReplaced unless the store still has a history ID.
-func confirmLineage(ctx context.Context, store coord.Store, o Options, expected lineage.ID) error {
+func confirmLineage(ctx context.Context, store kvstore.Store, o Options, expected lineage.ID) error {
 	now, err := lineageOf(ctx, store, store.BackgroundTimeout(o.Timeout))
 	if err == nil && now != expected {
 		return ErrReplaced
@@ -56,7 +56,7 @@ func confirmLineage(ctx context.Context, store coord.Store, o Options, expected 
 }
 
 // resume keeps the checkpoint if it is valid in the store, and otherwise calls Options.Load.
-func (p *checkpoint) resume(ctx context.Context, store coord.Store, o Options, lineageID lineage.ID) error {
+func (p *checkpoint) resume(ctx context.Context, store kvstore.Store, o Options, lineageID lineage.ID) error {
 	header, err := currentHeader(ctx, store, o)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (p *checkpoint) resume(ctx context.Context, store coord.Store, o Options, l
 }
 
 // currentHeader returns the header of a linearizable read.
-func currentHeader(ctx context.Context, store coord.Store, o Options) (*pb.ResponseHeader, error) {
+func currentHeader(ctx context.Context, store kvstore.Store, o Options) (*pb.ResponseHeader, error) {
 	ctx, cancel := context.WithTimeout(ctx, store.BackgroundTimeout(o.Timeout))
 	defer cancel()
 	r, err := store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true})

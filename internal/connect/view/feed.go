@@ -12,14 +12,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/pace"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // A feed is the watch stream and the probe that the views of one store share.
@@ -33,7 +33,7 @@ import (
 // afterwards read all their keys again, and renew each lease separately until then.
 type feed struct {
 	// Immutable.
-	store   coord.Store
+	store   kvstore.Store
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	stream  *resume.Stream
@@ -109,7 +109,7 @@ func (fd *feed) remove(w *watcher) (last bool) {
 	return true
 }
 
-func newFeed(ctx context.Context, store coord.Store) *feed {
+func newFeed(ctx context.Context, store kvstore.Store) *feed {
 	fd := &feed{store: store, early: make(chan struct{}, 1), joined: make(chan struct{}, 1)}
 	fd.mu.watchers = map[int64]*watcher{}
 	fd.ctx, fd.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -165,10 +165,10 @@ func (fd *feed) watchers() []*watcher {
 func (fd *feed) receive() error {
 	for accepted := false; ; {
 		r, err := fd.stream.Recv()
-		if err == nil && accepted && r.Created && r.Canceled && coord.Denied(cancelError(r.CancelReason)) {
+		if err == nil && accepted && r.Created && r.Canceled && kvstore.Denied(cancelError(r.CancelReason)) {
 			return errOldToken // etcd checks the stream's token for each new watcher, whose user has just read the keys
 		}
-		if accepted && coord.NeedsLogin(err) {
+		if accepted && kvstore.NeedsLogin(err) {
 			return errOldToken
 		}
 		if err != nil {

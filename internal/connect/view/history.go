@@ -9,13 +9,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
 // HasHistory reports whether the store's uncompacted history contains a change of a selected key with a prefix.
-func HasHistory(ctx context.Context, store coord.Store, prefix string, selects func(key string) bool) (bool, error) {
+func HasHistory(ctx context.Context, store kvstore.Store, prefix string, selects func(key string) bool) (bool, error) {
 	isSelected := func(e *mvccpb.Event) bool { return selects(string(e.Kv.Key)) }
 	for from := int64(1); ; {
 		r, err := firstResponse(ctx, store, prefix, from)
@@ -46,7 +46,7 @@ const historyWait = time.Second
 
 // firstResponse watches a prefix from a revision, and returns the first events, the cancellation, or an empty response
 // if there are no events.
-func firstResponse(ctx context.Context, store coord.Store, prefix string, from int64) (*pb.WatchResponse, error) {
+func firstResponse(ctx context.Context, store kvstore.Store, prefix string, from int64) (*pb.WatchResponse, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stream := watch(ctx, store, failover.Moved)

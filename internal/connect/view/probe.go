@@ -9,10 +9,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
-	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
 
 // A probe asks the store for its revision. It is the client's heartbeat if the server offers that. Otherwise, and if the
@@ -100,7 +100,7 @@ func (fd *feed) probe(interval time.Duration, periodic, withLineage bool) error 
 		})
 		return at, err
 	})
-	if coord.Is(err, rpctypes.ErrPermissionDenied) {
+	if kvstore.Is(err, rpctypes.ErrPermissionDenied) {
 		reader.post(check{err: err})
 		return nil
 	}
@@ -168,7 +168,7 @@ func (fd *feed) ask(
 }
 
 // readRevision returns the revision of the store according to a linearizable read.
-func readRevision(ctx context.Context, store coord.Store, o Options, withLineage bool) (lineage.StoreRevision, error) {
+func readRevision(ctx context.Context, store kvstore.Store, o Options, withLineage bool) (lineage.StoreRevision, error) {
 	header, err := currentHeader(ctx, store, o)
 	var lineageID lineage.ID
 	if err == nil && withLineage {

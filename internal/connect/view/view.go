@@ -12,7 +12,7 @@
 // That still relies on the break, which a proxy may hide by resuming the watch itself. And a caller cannot tell a range
 // that has not changed from a watch that has stopped. So a periodic linearizable read asks for the store's revision. If that
 // is lower than the copy's was before the read, the store was replaced. If it is higher, the watch has to reach it within
-// the timeout, by events or by a progress notification. All views of a coord.Store share one watch stream and one such
+// the timeout, by events or by a progress notification. All views of a kvstore.Store share one watch stream and one such
 // probe (feed.go), which is also the client's heartbeat (probe.go).
 //
 //	V1: after each Update, the copy equals the range at one revision.
@@ -33,15 +33,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/knob"
-	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
-	"github.com/kvorum/kvorum/internal/connect/pages"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 const (
@@ -115,14 +114,16 @@ type Options struct {
 }
 
 // Prefix returns Key and End for all keys with a prefix.
-func Prefix(prefix string) (key, end string) { return cmp.Or(prefix, "\x00"), coord.PrefixEnd(prefix) }
+func Prefix(prefix string) (key, end string) {
+	return cmp.Or(prefix, "\x00"), kvstore.PrefixEnd(prefix)
+}
 
 // stop wraps an error of Options.Apply or Options.Load.
 type stop struct{ error }
 
 // Follow calls the functions of o, one at a time, until ctx ends or one of them returns an error. None runs afterwards.
 // The connection of the store should reconnect at least once a second.
-func Follow(ctx context.Context, store coord.Store, o Options) error {
+func Follow(ctx context.Context, store kvstore.Store, o Options) error {
 	o.Timeout = cmp.Or(o.Timeout, 3*time.Second)
 	o.ProbeInterval = cmp.Or(o.ProbeInterval, time.Second)
 	if o.Current == nil {
@@ -139,7 +140,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case coord.Is(err, rpctypes.ErrCompacted):
+		case kvstore.Is(err, rpctypes.ErrCompacted):
 			at.lost = rpctypes.ErrCompacted
 			continue
 		case errors.Is(err, failover.ErrAbandoned): // another member works
@@ -148,13 +149,13 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 			if err := o.Failed(err); err != nil {
 				return err
 			}
-		case coord.Is(err, rpctypes.ErrPermissionDenied):
+		case kvstore.Is(err, rpctypes.ErrPermissionDenied):
 			return err
 		}
 		// At the quota, each session reads all keys before it fails, and that may go on for days. One key costs little, and
 		// the holder of a lock must notice its deletion soon.
 		retry := &afterFailure
-		if o.End != "" && coord.Is(err, fault.WatcherQuota) {
+		if o.End != "" && kvstore.Is(err, fault.WatcherQuota) {
 			retry = &atQuota
 		}
 		if !retry.Wait(ctx) || !store.Budget.Wait(ctx, heartbeat.DelayMax) {
@@ -166,7 +167,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 // Read returns all keys of a range at one revision, in pages, and the header of the first response. The timeout
 // applies to each page.
 func Read(
-	ctx context.Context, store coord.Store, key, end string, timeout time.Duration,
+	ctx context.Context, store kvstore.Store, key, end string, timeout time.Duration,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
 	err = Reread(func() (err error) {
 		kvs, header, err = ReadAtMost(ctx, store, key, end, timeout, 0)
@@ -181,16 +182,16 @@ var ErrTooLarge = errors.New("the keys and values are too large")
 // ReadAtMost is like Read, but returns ErrTooLarge once the keys and values exceed bytesMax, unless that is 0. It does not start
 // again after a compaction.
 func ReadAtMost(
-	ctx context.Context, store coord.Store, key, end string, timeout time.Duration, bytesMax int64,
+	ctx context.Context, store kvstore.Store, key, end string, timeout time.Duration, bytesMax int64,
 ) (kvs []*mvccpb.KeyValue, header *pb.ResponseHeader, err error) {
-	request := &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: knob.Apply(knob.ViewPage, int64(100))}
+	request := &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), Limit: simhook.Apply(simhook.ViewPage, int64(100))}
 	readPage := func(r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		return store.KV.Range(ctx, r)
 	}
 	total := int64(0)
-	for page, err := range pages.Pinned(request, readPage) {
+	for page, err := range kvstore.PinnedPages(request, readPage) {
 		if err != nil {
 			return nil, nil, err
 		}
@@ -206,15 +207,15 @@ func ReadAtMost(
 			return nil, nil, ErrTooLarge
 		}
 		if page.More {
-			knob.ViewPage.Reach()
-			request.Limit = min(max(int64(len(page.Kvs))*pageBytes/size, 1), knob.Apply(knob.ViewPage, int64(10_000)))
+			simhook.ViewPage.Reach()
+			request.Limit = min(max(int64(len(page.Kvs))*pageBytes/size, 1), simhook.Apply(simhook.ViewPage, int64(10_000)))
 		}
 	}
 	return kvs, header, nil
 }
 
 // session makes the copy valid, and follows the changes until something fails. It advances at.
-func session(ctx context.Context, store coord.Store, o Options, at *checkpoint) error {
+func session(ctx context.Context, store kvstore.Store, o Options, at *checkpoint) error {
 	if err := load(ctx, store, o, at); err != nil {
 		return err
 	}
@@ -230,7 +231,7 @@ func session(ctx context.Context, store coord.Store, o Options, at *checkpoint) 
 }
 
 // load makes the copy valid.
-func load(ctx context.Context, store coord.Store, o Options, at *checkpoint) error {
+func load(ctx context.Context, store kvstore.Store, o Options, at *checkpoint) error {
 	if o.End == "" || o.Load != nil { // one key costs no more than an admission slot, and Load serves a single command
 		store = store.WithoutSlots()
 	}
@@ -254,7 +255,7 @@ func load(ctx context.Context, store coord.Store, o Options, at *checkpoint) err
 	return nil
 }
 
-func watch(ctx context.Context, store coord.Store, resumes func(error) bool) *resume.Stream {
+func watch(ctx context.Context, store kvstore.Store, resumes func(error) bool) *resume.Stream {
 	open := func(ctx context.Context) (pb.Watch_WatchClient, error) { return store.Watch.Watch(ctx) }
 	return resume.Watch(resume.RequireLeader(ctx), resume.Options{Open: open, Resumes: resumes})
 }
@@ -267,11 +268,11 @@ func createRequest(key, end string, from int64) *pb.WatchCreateRequest {
 var ErrReplaced = errors.New("the store was restored or replaced")
 
 // lineageOf returns the history ID of the store, which is zero if the store has none or does not tell this user.
-func lineageOf(ctx context.Context, store coord.Store, timeout time.Duration) (lineage.ID, error) {
+func lineageOf(ctx context.Context, store kvstore.Store, timeout time.Duration) (lineage.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := pb.NewMaintenanceClient(store.Conn).Status(ctx, &pb.StatusRequest{})
-	if coord.Is(err, rpctypes.ErrPermissionDenied) { // etcd may require root
+	if kvstore.Is(err, rpctypes.ErrPermissionDenied) { // etcd may require root
 		err = nil
 	}
 	return lineage.OfStatus(r).ID, err
@@ -279,7 +280,7 @@ func lineageOf(ctx context.Context, store coord.Store, timeout time.Duration) (l
 
 // cancelError converts the reason for which the store has canceled a watcher, the text of a gRPC error.
 func cancelError(reason string) error {
-	reason = coord.ParseCancelReason(reason).Message()
+	reason = kvstore.ParseCancelReason(reason).Message()
 	if reason == rpctypes.ErrPermissionDenied.Error() {
 		return rpctypes.ErrGRPCPermissionDenied
 	}

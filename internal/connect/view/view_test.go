@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
 
 // hidingProxy is a store without keys whose watch stays open whatever happens to the cluster.
@@ -123,7 +123,7 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 			defer cancel()
 			var resets, failures int
 			var revision int64
-			_ = Follow(ctx, coord.NewStore(p), Options{
+			_ = Follow(ctx, kvstore.NewStore(p), Options{
 				Key: "k",
 				Apply: func(u Update) error {
 					revision = u.Revision
@@ -145,7 +145,7 @@ func TestFollow_DoesNotAttributeAnEmptyRangeToALostStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &hidingProxy{header: &pb.ResponseHeader{Revision: 10}, lineageID: lineage.ID{1}, replacement: lineage.ID{2}}
 		var first Update
-		_ = Follow(t.Context(), coord.NewStore(p), Options{Key: "k", End: "l", Apply: func(u Update) error {
+		_ = Follow(t.Context(), kvstore.NewStore(p), Options{Key: "k", End: "l", Apply: func(u Update) error {
 			first = u
 			return io.EOF
 		}})
@@ -162,7 +162,7 @@ func TestFollow_ReloadsARangeRarelyAtTheQuotaOfWatchers(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
 			resets, last := 0, time.Now()
-			_ = Follow(ctx, coord.NewStore(p), Options{Key: "k", End: end, Apply: func(Update) error {
+			_ = Follow(ctx, kvstore.NewStore(p), Options{Key: "k", End: end, Apply: func(Update) error {
 				if gap := time.Since(last); gap > QuotaDelayMax {
 					t.Errorf("the copy was not renewed for %v", gap)
 				}
@@ -206,7 +206,7 @@ func TestFollow_DoesNotAdvanceBeyondQueuedEvents(t *testing.T) {
 				if loads {
 					o.Load, want = func(context.Context, error) (int64, error) { return 10, nil }, want[:2]
 				}
-				_ = Follow(ctx, coord.NewStore(p), o)
+				_ = Follow(ctx, kvstore.NewStore(p), o)
 				if got := slices.Compact(revisions); !slices.Equal(got, want) {
 					t.Errorf("%q, Load %v: the copy was at the revisions %v, want %v", reason, loads, got, want)
 				}

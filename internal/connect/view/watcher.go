@@ -13,10 +13,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/base/longlock"
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 var errBehind = errors.New("the watch does not keep up with the store")
@@ -28,7 +27,7 @@ var errBehind = errors.New("the watch does not keep up with the store")
 type watcher struct {
 	// Immutable after join.
 	options Options
-	store   coord.Store
+	store   kvstore.Store
 	first   checkpoint // the revision at which the watch starts
 	feed    *feed
 	id      int64
@@ -37,7 +36,7 @@ type watcher struct {
 
 	revision atomic.Int64 // the revision of the copy; written with mu held
 
-	mu        longlock.Mutex // held during each step, and so while the callbacks of options run; protects all below
+	mu        wake.LongMutex // held during each step, and so while the callbacks of options run; protects all below
 	ended     bool
 	lineageID lineage.ID
 	created   bool
@@ -47,7 +46,7 @@ type watcher struct {
 	isEager   bool          // Options.Probe has delivered meanwhile
 }
 
-func newWatcher(store coord.Store, o Options, at checkpoint) *watcher {
+func newWatcher(store kvstore.Store, o Options, at checkpoint) *watcher {
 	w := &watcher{options: o, store: store, first: at, lineageID: at.ID, failed: make(chan error, 1), again: time.NewTimer(time.Hour)}
 	w.again.Stop()
 	w.revision.Store(at.Revision)

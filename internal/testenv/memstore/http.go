@@ -4,8 +4,8 @@ import (
 	"net/http/httptest"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/recipe/route"
-	"github.com/kvorum/kvorum/internal/serve/router"
+	"github.com/kvorum/kvorum/internal/feature/route"
+	"github.com/kvorum/kvorum/internal/frontend/router"
 )
 
 // Routes returns a function that passes a request, such as "GET /api/v1/locks", to the routes of a module. It

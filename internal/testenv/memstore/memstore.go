@@ -1,5 +1,5 @@
 // Package memstore serves etcd's KV, lease and watch calls from the real state machine in memory, without a server.
-// It is for the tests of packages below internal/connect/coord. Its leases expire by the clock of package time, so a test
+// It is for the tests of packages below internal/connect/kvstore. Its leases expire by the clock of package time, so a test
 // within testing/synctest covers hours of TTLs in milliseconds.
 package memstore
 
@@ -19,11 +19,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/format/txnlease"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // txnOpsMax is the default of --max-txn-ops.
@@ -31,9 +31,9 @@ const txnOpsMax = 128
 
 // Store is one store. Its embedded client is never intercepted.
 type Store struct {
-	coord.Store
+	kvstore.Store
 
-	OmitsGrants bool // it ignores txnlease.Header, as etcd does
+	OmitsGrants bool // it ignores extension.TxnLeaseHeader, as etcd does
 
 	t       testing.TB
 	machine *state.Machine
@@ -90,18 +90,18 @@ func (c Call) Writes() bool {
 }
 
 // Client returns a client whose calls go to intercept, which may execute, delay or fail them. nil executes all.
-func (s *Store) Client(intercept func(Call) error) coord.Store {
+func (s *Store) Client(intercept func(Call) error) kvstore.Store {
 	if intercept == nil {
 		intercept = func(c Call) error { return c.Execute() }
 	}
-	return coord.NewStore(conn{s, intercept})
+	return kvstore.NewStore(conn{s, intercept})
 }
 
 // Keys returns the keys with a prefix.
 func (s *Store) Keys(prefix string) (keys []string) {
 	s.t.Helper()
 	r, err := s.KV.Range(context.Background(),
-		&pb.RangeRequest{Key: []byte(max(prefix, "\x00")), RangeEnd: []byte(coord.PrefixEnd(prefix))})
+		&pb.RangeRequest{Key: []byte(max(prefix, "\x00")), RangeEnd: []byte(kvstore.PrefixEnd(prefix))})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -151,14 +151,14 @@ func (c conn) Invoke(ctx context.Context, method string, in, out any, _ ...grpc.
 func (s *Store) grantRequested(ctx context.Context, request any) []byte {
 	txn, _ := request.(*pb.TxnRequest)
 	headers, _ := metadata.FromOutgoingContext(ctx)
-	grant := txnlease.Requested(txn, strings.Join(headers[txnlease.Header], ""))
+	grant := extension.RequestedLease(txn, strings.Join(headers[extension.TxnLeaseHeader], ""))
 	if grant == nil || s.OmitsGrants {
 		return nil
 	}
 	if _, err := s.serve(grant); err != nil {
 		return nil
 	}
-	return txnlease.AppendTTL(nil, grant.TTL)
+	return extension.AppendLeaseTTL(nil, grant.TTL)
 }
 
 func (s *Store) serve(request any) (proto.Message, error) {

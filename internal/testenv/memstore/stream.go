@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 func (c conn) NewStream(

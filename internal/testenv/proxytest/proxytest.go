@@ -7,7 +7,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/kvorum/kvorum/proxy"
+	"github.com/kvorum/kvorum/internal/proxy"
 )
 
 // Start runs a proxy until the test ends, and returns its address. By default, it listens on a free loopback port.

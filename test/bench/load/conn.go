@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 	"golang.org/x/net/http2"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 )
 
 // Form is a load of the v2 API: PUT requests with forms, or GET requests, over

@@ -25,7 +25,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 )
 
 // Options define a run.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/system/wake"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A Response is an HTTP response with its whole body. If the request has failed, Status is 0 and Body is the error.

@@ -14,7 +14,7 @@ import (
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/protocol/followpb"
 	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/wait"
 )

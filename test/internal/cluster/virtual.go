@@ -16,12 +16,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/base/logging"
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
+	"github.com/kvorum/kvorum/internal/monitoring/logging"
+	"github.com/kvorum/kvorum/internal/proxy"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
-	"github.com/kvorum/kvorum/proxy"
+	"github.com/kvorum/kvorum/internal/transport/socket"
 	"github.com/kvorum/kvorum/test/internal/harness/virtual"
 )
 
@@ -177,7 +177,7 @@ func (b *virtualTime) launchCommand(u User, args []string, stdout, stderr io.Wri
 	if b.c.CA != nil {
 		flags = append(flags, "--cacert="+b.c.CAFile)
 	}
-	root := ctl.New(args[0])
+	root := clientcmd.New(args[0])
 	root.SetArgs(slices.Concat(flags, args[1:]))
 	root.SetIn(strings.NewReader(u.Input))
 	root.SetOut(stdout)
@@ -193,7 +193,7 @@ func (b *virtualTime) launchCommand(u User, args []string, stdout, stderr io.Wri
 	}
 	go func() {
 		defer close(c.ended)
-		c.code = ctl.Run(ctx, root)
+		c.code = clientcmd.Run(ctx, root)
 	}()
 	u.t.Cleanup(func() {
 		cancel()

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/test/wait"
 )
 

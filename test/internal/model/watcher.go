@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
 // A Watcher checks the responses for one watch request. It ignores the events of keys that the ledger does not hold.

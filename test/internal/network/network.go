@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
 // A Network forwards the connections between members: each member advertises an address of the network. Each direction
@@ -162,7 +162,7 @@ func (n *Network) listen(t testing.TB, behind string, open func(net.Conn) openin
 	return l.Addr().String()
 }
 
-// Offsets in a hello: see peer/PROTOCOL.md.
+// Offsets in a hello: see internal/server/consensus/peer/PROTOCOL.md.
 const (
 	helloMagic    = "\x8bkvpr"
 	helloLane     = 20

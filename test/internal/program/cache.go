@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/filelock"
+	"github.com/kvorum/kvorum/internal/system/fileio"
 )
 
 // cacheName is the name of the directory that contains each cacheDir.
@@ -95,7 +95,7 @@ func update(source, path, name, file string) (string, error) {
 		return "", err
 	}
 	defer lock.Close()
-	for err = filelock.Own(lock); errors.Is(err, filelock.ErrLocked); err = filelock.Own(lock) {
+	for err = fileio.Lock(lock); errors.Is(err, fileio.ErrLocked); err = fileio.Lock(lock) {
 		time.Sleep(50 * time.Millisecond) // another package is building it
 	}
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/test/bench/load"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/test/bench/load"
 )
 

@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/base/histogram"
+	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 	"github.com/kvorum/kvorum/test/bench/load"
 )
 

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/system/host"
 )
 
 // TempDir is like t.TempDir, but uses a tmpfs if the host has one with enough space. A server on virtual time cannot observe

@@ -6,11 +6,11 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/server"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
-	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/internal/transport/socket"
 )
 
 // Options configure a server. The functions are optional, and run on its goroutines.

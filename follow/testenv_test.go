@@ -1,5 +1,0 @@
-package follow_test
-
-import "github.com/kvorum/kvorum/internal/testenv"
-
-func init() { testenv.MostlyWaiting() }

@@ -1,0 +1,182 @@
+package queues
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/feature/queue/worker"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
+	"github.com/kvorum/kvorum/internal/system/pause"
+)
+
+// A line is a job in the input of enqueue --lines.
+type line struct {
+	number int64 // counts from 1
+	text   []byte
+}
+
+// lineReader splits its input into groups of lines that fit into one request.
+type lineReader struct {
+	input  *bufio.Reader
+	number int64 // of the last line that was read
+}
+
+func newLineReader(input io.Reader) *lineReader {
+	return &lineReader{input: bufio.NewReaderSize(input, queue.JobBytesMax+len("\uFEFF\r\n"))}
+}
+
+// next returns the lines that are not empty, and then perhaps an error, such as io.EOF. It waits for input only while it has no line,
+// so that the jobs of a slow producer are not held back.
+func (r *lineReader) next() (lines []line, _ error) {
+	for size := 0; len(lines) < queue.BatchJobsMax && size <= queue.BatchBytesMax-queue.JobBytesMax; {
+		if buffered, _ := r.input.Peek(r.input.Buffered()); len(lines) > 0 && bytes.IndexByte(buffered, '\n') < 0 {
+			break
+		}
+		text, err := r.input.ReadSlice('\n')
+		r.number++
+		if r.number == 1 {
+			if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
+				return nil, exit.BadArgsf("the input is in UTF-16: convert it to UTF-8, for example with iconv")
+			}
+			text = bytes.TrimPrefix(text, []byte("\uFEFF"))
+		}
+		text = bytes.TrimSuffix(bytes.TrimSuffix(text, []byte("\n")), []byte("\r"))
+		switch {
+		case len(text) > queue.JobBytesMax:
+			return lines, exit.BadArgsf("line %d is longer than a job may be, %d bytes", r.number, queue.JobBytesMax)
+		case err != nil && err != io.EOF:
+			return lines, fmt.Errorf("read line %d: %w", r.number, err)
+		case len(text) > 0:
+			lines, size = append(lines, line{r.number, bytes.Clone(text)}), size+len(text)
+		}
+		if err != nil {
+			return lines, err
+		}
+	}
+	return lines, nil
+}
+
+// interruptDelay is how long a last line without a line ending waits for a signal. Ctrl-C also ends the program that writes the input,
+// perhaps in the middle of a line, and the end of the input may arrive before the signal.
+const interruptDelay = 250 * time.Millisecond
+
+// A lineProducer adds each line of standard input as a job.
+type lineProducer struct {
+	app      *cli.App
+	cmd      *cobra.Command
+	session  *cli.Session
+	queue    string
+	template *queuepb.Job // its key, if any, is followed by the number of the line
+
+	enqueued int64
+}
+
+func (p *lineProducer) run(ctx context.Context) error {
+	type group struct {
+		lines []line
+		err   error
+	}
+	groups := make(chan group)
+	go func() { // a read cannot be interrupted, so this goroutine may end with the process
+		for r, err := newLineReader(p.cmd.InOrStdin()), error(nil); err == nil; {
+			var lines []line
+			lines, err = r.next()
+			select {
+			case groups <- group{lines, err}:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+
+	bar := tty.NewCounter(p.cmd, "Enqueuing", "jobs")
+	defer bar.Finish()
+	for {
+		var g group
+		select {
+		case g = <-groups:
+		case <-ctx.Done():
+			return p.explain(ctx.Err(), "")
+		}
+		isUnterminated := g.err == io.EOF && len(g.lines) > 0
+		if isUnterminated && !pause.For(ctx, interruptDelay) {
+			return p.explain(ctx.Err(), "")
+		}
+		if err := p.send(ctx, g.lines); err != nil {
+			return err
+		}
+		bar.Set(p.enqueued)
+		switch {
+		case g.err == io.EOF && p.enqueued == 0: // most likely the output of a command that has failed
+			return exit.BadArgsf("standard input has no job")
+		case g.err == io.EOF:
+			return nil
+		case g.err != nil:
+			return p.explain(g.err, "")
+		}
+	}
+}
+
+// send adds lines, and prints the numbers of their jobs. It returns the first failure.
+func (p *lineProducer) send(ctx context.Context, lines []line) error {
+	jobs := make([]*queuepb.Job, len(lines))
+	for i, l := range lines {
+		jobs[i] = proto.CloneOf(p.template)
+		jobs[i].Body = l.text
+		if len(jobs[i].Key) > 0 {
+			jobs[i].Key = strconv.AppendInt(append(jobs[i].Key, '-'), l.number, 10)
+		}
+		if err := queue.CheckJob(jobs[i]); err != nil {
+			return p.explain(fmt.Errorf("line %d: %w", l.number, err), "")
+		}
+	}
+	var failure error
+	var consequence string
+	options := worker.BatchOptions{Limit: p.session.Timeout, StopAtRefusal: true}
+	for i, o := range worker.EnqueueAll(ctx, p.session.Conn, p.queue, jobs, options) {
+		if o.Uncertain {
+			consequence = fmt.Sprintf(" The lines after those, up to line %d, may have been added too.", lines[i].number)
+		}
+		if o.Err != nil && failure == nil {
+			failure = fmt.Errorf("line %d: %w", lines[i].number, o.Err)
+		} else if o.Err == nil {
+			p.enqueued++
+			if err := p.app.Print(p.cmd, printAdded(o.Added)); err != nil {
+				return err
+			}
+		}
+	}
+	if failure != nil {
+		return p.explain(failure, consequence)
+	}
+	return nil
+}
+
+// explain adds to an error what the command has changed.
+func (p *lineProducer) explain(err error, consequence string) error {
+	if p.enqueued == 0 && consequence == "" {
+		return err
+	}
+	hint := fmt.Sprintf("%s enqueued, and standard output has the numbers.%s", printer.Plural(int(p.enqueued), "job is", "jobs are"), consequence)
+	if len(p.template.Key) > 0 {
+		hint += "\nFor 10 minutes, the same command with the same input adds only the others."
+	}
+	if failure, ok := errors.AsType[*exit.Failure](err); ok {
+		return &exit.Failure{Code: failure.Code, Err: failure.Err, Hint: hint}
+	}
+	return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
+}

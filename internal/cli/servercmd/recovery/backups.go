@@ -1,0 +1,24 @@
+package recovery
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/servercmd/local"
+	"github.com/kvorum/kvorum/internal/server/restore"
+)
+
+// addHistoryFlag lets "kvorum restore" choose among the lineages at a destination.
+func addHistoryFlag(cmd *cobra.Command, o *restore.ArchiveOptions) {
+	cmd.Flags().StringVar(&o.History, "history", "",
+		"ID of the history to restore, or its first digits; needed only if the backups belong to several")
+}
+
+// TryRestore implements "kvorum backup verify --restore".
+func TryRestore(ctx context.Context, o cli.TrialOptions) (cli.Trial, error) {
+	local.KeepFilesPrivate()
+	t, err := restore.Try(ctx, restore.ArchiveOptions{From: o.From, History: o.History, Progress: o.Progress}, o.Cluster)
+	return cli.Trial(t), err
+}

@@ -1,0 +1,122 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/connect/tenure"
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
+	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+)
+
+// callTimeout limits the calls that have no Request.
+const callTimeout = 5 * time.Second
+
+// Held is a lock that this process holds. Lost is closed before its lease can end, and when its key is deleted.
+type Held struct {
+	Grant
+	*tenure.Tenure
+	store kvstore.Store
+}
+
+// Hold acquires a lock, and renews it until Release. ctx limits only the wait.
+func Hold(ctx context.Context, s kvstore.Store, r Request) (*Held, error) {
+	g, err := Acquire(ctx, s, r)
+	if err != nil {
+		return nil, err
+	}
+	h := &Held{Grant: g, store: s}
+	h.Tenure = tenure.Keep(g.TTL, g.Renewed, h.renew, h.watch)
+	return h, nil
+}
+
+func (h *Held) renew(ctx context.Context) error {
+	ttl, err := txn.KeepAlive(ctx, h.store, h.Lease)
+	if err == nil && ttl == 0 {
+		return tenure.ErrGone
+	}
+	return err
+}
+
+// watch returns when the entry is gone, or when ctx ends. Until then, the client's heartbeats renew the lease. A lock that is released
+// within tenure.StartDelay costs neither.
+func (h *Held) watch(ctx context.Context, t *tenure.Tenure) {
+	lease := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{h.Lease}}}, Period: t.Period(), TTL: h.TTL, Renewed: h.Renewed}
+	drop := h.store.Holdings.Add(lease, func(r heartbeat.Result) {
+		if r.Intact { // otherwise the tenure's next renewal finds the cause
+			t.Confirm(r.Sent)
+		}
+	})
+	defer drop()
+	_ = view.Follow(ctx, h.store, view.Options{
+		Key: h.Key, Timeout: callTimeout,
+		Failed: func(error) error { return nil }, // renewals decide whether an outage ends the tenure
+		Apply: func(u view.Update) error {
+			other := func(e *mvccpb.Event) bool { return e.Kv.CreateRevision != h.Token } // 0 for a deletion
+			if (u.Reset && len(u.Events) == 0) || slices.ContainsFunc(u.Events, other) {
+				return ErrLost
+			}
+			return nil
+		},
+	})
+}
+
+// Release releases the lock by revoking its lease, even if ctx has ended. After an error the lease expires.
+func (h *Held) Release(ctx context.Context) error {
+	timeout := callTimeout
+	if errors.Is(h.Err(), tenure.ErrExpiring) {
+		timeout = time.Second // the cluster is probably out of reach
+	}
+	h.Close()
+	return revoke(ctx, h.store, h.Lease, timeout)
+}
+
+// Renew renews the entry of a lease. The error is ErrLost if there is none, and has the status 409 if the entry
+// still waits.
+func Renew(ctx context.Context, s kvstore.Store, name string, lease int64) (Grant, error) {
+	c := &contender{Request: Request{Name: name}, store: s}
+	c.grant = Grant{Name: name, Key: keyOf(name, lease), Lease: lease}
+	r, _, err := txn.Read(ctx, s, txn.Get(c.grant.Key))
+	if err != nil {
+		return Grant{}, err
+	}
+	own := txn.First(r[0])
+	if own == nil || own.Lease != lease {
+		return Grant{}, ErrLost
+	}
+	c.Limit, c.grant.Token = limitOf(own), own.CreateRevision
+	if err := c.renew(ctx); err != nil {
+		return Grant{}, err
+	}
+	ahead, err := c.ahead(ctx)
+	if err == nil && ahead != nil {
+		err = kvstore.Errorf(http.StatusConflict, "this ID waits for the lock %q, and does not hold it yet", name)
+	}
+	return c.grant, err
+}
+
+// Release deletes the entry of a lease. The error is ErrLost if there is none.
+func Release(ctx context.Context, s kvstore.Store, name string, lease int64) error {
+	key := keyOf(name, lease)
+	deleted, err := s.KV.DeleteRange(ctx, txn.Delete(key).GetRequestDeleteRange())
+	if err != nil {
+		return err
+	}
+	if deleted.Deleted == 0 {
+		return ErrLost
+	}
+	// Revoke only leases that this package granted, which have a key below ClientPrefix. Another client's lease may
+	// hold other keys.
+	if r, _, err := txn.Read(ctx, s, txn.Get(ClientPrefix+key)); err == nil && txn.First(r[0]) != nil {
+		_ = revoke(ctx, s, lease, callTimeout) // otherwise it expires
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package queue
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
+)
+
+// ListMax is the largest number of queues in a Listing.
+const ListMax = 1000
+
+// Listing is the state of all queues.
+type Listing struct {
+	Queues   []Info `json:"queues"`
+	Complete bool   `json:"complete"`          // false if there are more queues
+	Warning  string `json:"warning,omitempty"` // set if the queues are going to fill the store
+}
+
+// List returns up to limit queues. It requires the permission to read all of them.
+func List(ctx context.Context, s kvstore.Store, limit int) (Listing, error) {
+	return listOf(ctx, s, names(ctx, s, txn.Prefix(Prefix)), limit)
+}
+
+// listVisible returns up to limit of the queues that a caller may read. If that is not all of them, it searches the ranges that the
+// caller's user was granted, so that other teams' queues cost nothing. Without the name of that user, the host finds all names.
+func listVisible(ctx context.Context, host, caller kvstore.Store, user string, limit int) (Listing, error) {
+	l, err := List(ctx, caller, limit)
+	if !kvstore.Is(err, rpctypes.ErrPermissionDenied) {
+		return l, err
+	}
+	granted, areKnown := grantedRanges(ctx, caller, user)
+	if len(granted) == 0 {
+		if _, hostErr := List(ctx, host, 0); kvstore.Denied(hostErr) { // a proxy whose own user may not read them either
+			return l, err
+		}
+	}
+	if areKnown {
+		return listOf(ctx, caller, names(ctx, caller, granted...), limit)
+	}
+	return listOf(ctx, caller, names(ctx, host, txn.Prefix(Prefix)), limit)
+}
+
+// listOf returns up to limit of some queues, and skips those that the store's user may not read.
+func listOf(ctx context.Context, s kvstore.Store, names iter.Seq2[string, error], limit int) (Listing, error) {
+	l, total := Listing{Queues: []Info{}, Complete: true}, int64(0)
+	for name, err := range names {
+		if err != nil {
+			return Listing{}, err
+		}
+		info, err := Get(ctx, s, name)
+		if kvstore.Is(err, rpctypes.ErrPermissionDenied) {
+			continue
+		}
+		if err != nil {
+			return Listing{}, err
+		}
+		if len(l.Queues) == limit {
+			l.Complete = false
+			break
+		}
+		l.Queues, total = append(l.Queues, info), total+info.Total
+	}
+	if len(l.Queues) > 0 {
+		l.Warning = warning(ctx, s, keysOf(l.Queues[0].Name), total)
+	}
+	return l, nil
+}
+
+// grantedRanges returns the keys of queues that a user's roles may read, sorted by their beginnings, or false if it cannot tell.
+func grantedRanges(ctx context.Context, s kvstore.Store, user string) (granted []*pb.RangeRequest, ok bool) {
+	if user == "" {
+		return nil, false
+	}
+	auth := pb.NewAuthClient(s.Conn)
+	account, err := auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: user})
+	if err != nil {
+		return nil, false
+	}
+	for _, name := range account.Roles {
+		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name})
+		if err != nil {
+			return nil, false
+		}
+		for _, p := range role.Perm {
+			r := txn.Prefix(Prefix)
+			r.Key = []byte(max(string(r.Key), string(p.Key)))
+			if string(p.RangeEnd) != "\x00" {
+				r.RangeEnd = []byte(min(string(r.RangeEnd), string(p.RangeEnd)))
+			}
+			if p.PermType != authpb.Permission_WRITE && bytes.Compare(r.Key, r.RangeEnd) < 0 {
+				granted = append(granted, r)
+			}
+		}
+	}
+	slices.SortFunc(granted, func(a, b *pb.RangeRequest) int { return bytes.Compare(a.Key, b.Key) })
+	return granted, true
+}
+
+// names yields each queue that has keys in some ranges below Prefix, which are sorted by their beginnings. It ends with the first error.
+func names(ctx context.Context, s kvstore.Store, ranges ...*pb.RangeRequest) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		from := ""
+		for _, within := range ranges {
+			for from = max(from, string(within.Key)); from < string(within.RangeEnd); {
+				r, err := s.KV.Range(ctx, &pb.RangeRequest{
+					Key: []byte(from), RangeEnd: within.RangeEnd, KeysOnly: true, Limit: 1, Serializable: within.Serializable,
+				})
+				if err != nil {
+					yield("", err)
+					return
+				}
+				if len(r.Kvs) == 0 {
+					break
+				}
+				name, _, inFolder := strings.Cut(strings.TrimPrefix(string(r.Kvs[0].Key), Prefix), "/")
+				from = string(r.Kvs[0].Key) + "\x00"
+				if inFolder {
+					from = kvstore.PrefixEnd(PrefixOf(name))
+				}
+				if inFolder && CheckName(name) == nil && !yield(name, nil) {
+					return
+				}
+			}
+		}
+	}
+}

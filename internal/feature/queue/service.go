@@ -1,0 +1,278 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
+)
+
+const namespaceBytesMax = 4 << 10
+
+// Member is the member at which a Module runs. Its methods with a context act for the client of that gRPC call, with its request ID.
+type Member interface {
+	// HasCommands reports whether the state machine executes the commands of queues.
+	HasCommands(context.Context) bool
+
+	// Enqueue proposes the commands of submissions in one entry, and sets their results. An error concerns all of them. In a batch,
+	// each has its own request ID; see requestid.OfPart.
+	Enqueue(ctx context.Context, all []*Submission, isBatch bool) error
+
+	// Claim proposes a command.
+	Claim(context.Context, *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error)
+
+	// IsRepetition reports whether a Claim with the request ID has been executed.
+	IsRepetition(context.Context, *queuepb.ClaimCommand) bool
+
+	// HasQuota reports whether a key counts against the quota of a prefix.
+	HasQuota(key string) bool
+
+	LeaseEpoch() LeaseEpoch
+
+	// LeasedKeys returns the keys that are attached to the leases of queues, as a linearizable read would. It needs no client.
+	LeasedKeys(context.Context) (iter.Seq[string], error)
+}
+
+// LeaseEpoch changes whenever the TTLs of leases may have started again. It is zero unless the member leads a cluster that accepts writes.
+type LeaseEpoch struct{ Term, Interruptions uint64 }
+
+// RunAt gives the module its member, before it runs or serves a request.
+func (m *Module) RunAt(member Member) { m.member = member }
+
+// Service is the gRPC service of a Module. A proxy serves only Take, and forwards the other methods.
+type Service struct {
+	queuepb.UnimplementedQueuesServer
+	Module *Module
+
+	// Identify returns the host's own gRPC services with the credentials of a call, and Caller.Key.
+	Identify func(context.Context) (kvstore.Store, string)
+
+	// UrgentFailed receives the errors of Renew and Release.
+	UrgentFailed func(error)
+}
+
+// LacksService reports whether a call must do without the service, because it has reached etcd, an earlier version or an earlier format.
+func LacksService(err error) bool { return status.Code(err) == codes.Unimplemented }
+
+var (
+	errEarlierFormat = status.Error(codes.Unimplemented, "kvorum: this request needs data format 11")
+	errUnknownOption = status.Error(codes.Unimplemented, "kvorum: the request has an option that this version does not know: upgrade the server")
+)
+
+// Enqueue implements queuepb.QueuesServer.
+func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
+	jobs, isBatch := r.Jobs, len(r.Jobs) > 0
+	if !isBatch {
+		jobs = []*queuepb.Job{cmp.Or(r.Job, new(queuepb.Job))}
+	} else if r.Job != nil {
+		return nil, status.Error(codes.InvalidArgument, "kvorum: a request has either a job or jobs")
+	}
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkBatch(jobs))
+	if err != nil {
+		return nil, err
+	}
+	if !s.Module.member.HasCommands(ctx) {
+		return nil, errEarlierFormat
+	}
+	all, hasID := make([]*Submission, len(jobs)), headerOf(ctx, requestid.Header) != ""
+	for i, job := range jobs {
+		all[i] = &Submission{Index: i, job: job}
+		if hasID {
+			all[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job}) // it has no text that could be invalid
+		}
+	}
+	q.add(ctx, c, all, hasID, func(ctx context.Context, _ Caller, some []*Submission) error {
+		return s.Module.member.Enqueue(ctx, some, isBatch)
+	})
+	if isBatch {
+		return batchResponseOf(all)
+	}
+	return responseOf(all[0])
+}
+
+func responseOf(s *Submission) (*queuepb.PutResponse, error) {
+	if e, ok := errors.AsType[*kvstore.Error](s.Err); ok {
+		return &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}}, nil
+	}
+	if kvstore.Is(s.Err, fault.RequestIDReused) {
+		// The first attempt may have been made in an earlier format. Only putOnce can continue it, or tell that it was another request.
+		return nil, errEarlierFormat
+	}
+	return s.Added, kvstore.StatusOf(s.Err).Err()
+}
+
+// batchResponseOf returns an error if the fate of any job is unknown, or if the call has added nothing for a reason such as a missing
+// permission. Clients tell these apart with IsRefusal, so the first kind takes precedence.
+func batchResponseOf(all []*Submission) (*queuepb.PutResponse, error) {
+	if i := slices.IndexFunc(all, func(s *Submission) bool { return s.Err != nil && !isRefusal(s.Err) }); i >= 0 {
+		return nil, kvstore.StatusOf(all[i].Err).Err()
+	}
+	response, isPartial := new(queuepb.PutResponse), slices.ContainsFunc(all, func(s *Submission) bool { return s.Err == nil })
+	for _, s := range all {
+		result, err := responseOf(s)
+		if err != nil && (!isPartial || LacksService(err)) {
+			return nil, err
+		} else if err != nil {
+			result = &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(kvstore.HTTPStatusOf(err)), Message: kvstore.StatusOf(err).Message()}}
+		}
+		response.Results = append(response.Results, result)
+	}
+	return response, nil
+}
+
+// Put implements queuepb.QueuesServer.
+func (s Service) Put(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
+	added, err := s.Enqueue(ctx, r)
+	if err == nil {
+		added.HasQuota = s.Module.member.HasQuota(string(r.Namespace) + keysOf(r.Queue).Folder(queueplan.IDs))
+	}
+	return added, err
+}
+
+// Claim implements queuepb.QueuesServer.
+func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.ClaimResponse, error) {
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkWorkers(r.Workers...))
+	if err != nil {
+		return nil, err
+	}
+	member := s.Module.member
+	if !member.HasCommands(ctx) {
+		return nil, errEarlierFormat
+	}
+	isRepetition := func() bool { return member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)}) }
+	if r.Probe {
+		return &queuepb.ClaimResponse{Repeated: isRepetition()}, nil
+	}
+	if headerOf(ctx, tentativeHeader) != "" {
+		isAdmitted, end := q.admitTentative(ctx, c)
+		defer end()
+		if !isAdmitted && !isRepetition() { // an earlier attempt may have claimed the last job
+			return nil, errNoFreeJob
+		}
+	}
+	propose := func(ctx context.Context, _ Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+		return member.Claim(ctx, command)
+	}
+
+	response, err := q.assign(ctx, c, r.Workers, propose)
+	// A proxy of version 0.9.0 sends no request ID, and takes a missing claim for an empty queue.
+	for more := response; more.GetIncomplete() && headerOf(ctx, requestid.Header) == ""; {
+		more, _ = q.assign(ctx, c, r.Workers[len(response.Claims):], propose) // an error must not lose the claims so far
+		response.Claims, response.Incomplete = append(response.Claims, more.GetClaims()...), more == nil || more.Incomplete
+	}
+	return response, kvstore.StatusOf(err).Err()
+}
+
+// Take implements queuepb.QueuesServer.
+func (s Service) Take(ctx context.Context, r *queuepb.TakeRequest) (*queuepb.TakeResponse, error) {
+	began, worker := time.Now(), cmp.Or(r.Worker, new(queuepb.Worker))
+	_, c, err := s.open(ctx, nil, r.Queue, checkKnown(r), checkWorkers(worker), checkRange("wait", time.Duration(r.Wait), 0, waitMax))
+	if err != nil {
+		return nil, err
+	}
+	t := Take{TTL: time.Duration(worker.Ttl), Wait: time.Duration(r.Wait), Worker: worker.Name, ID: headerOf(ctx, requestid.Header)}
+	t.IsRepetition = t.ID != "" && headerOf(ctx, requestid.RepetitionHeader) != ""
+	if deadline, ok := ctx.Deadline(); ok { // a call that has moved here has less time left
+		t.Wait = min(t.Wait, deadline.Sub(began)*3/4)
+	}
+	claim, err := s.Module.Take(ctx, c, r.Queue, t)
+	if claim == nil {
+		return new(queuepb.TakeResponse), kvstore.StatusOf(err).Err()
+	}
+	return &queuepb.TakeResponse{
+		Receipt: claim.Receipt.String(), Id: claim.ID, Attempt: int64(claim.Attempts), Body: claim.Body, Waited: int64(claim.Began.Sub(began)),
+	}, nil
+}
+
+// Renew implements queuepb.QueuesServer.
+func (s Service) Renew(ctx context.Context, r *queuepb.RenewRequest) (*queuepb.RenewResponse, error) {
+	receipt, invalid := ParseReceipt(r.Receipt)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid)
+	if err != nil {
+		return nil, err
+	}
+	gone, err := s.concludeUrgent(q.renew(ctx, urgent(c), receipt, TTLOf(receipt)))
+	return &queuepb.RenewResponse{Gone: gone}, err
+}
+
+// Release implements queuepb.QueuesServer.
+func (s Service) Release(ctx context.Context, r *queuepb.ReleaseRequest) (*queuepb.ReleaseResponse, error) {
+	how := Release{Delay: time.Duration(r.Delay), Error: clip(string(r.Error)), Interrupted: r.Interrupted}
+	receipt, invalid := ParseReceipt(r.Receipt)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid, checkRange("delay", how.Delay, BackOff, DelayMax))
+	if err != nil {
+		return nil, err
+	}
+	released, err := q.release(ctx, urgent(c), receipt, how)
+	gone, err := s.concludeUrgent(err)
+	return &queuepb.ReleaseResponse{Gone: gone, Dead: released.Dead, DelaySeconds: released.Delay}, err
+}
+
+// urgent returns a caller whose calls use the host's reserve, as those of an urgent route do.
+func urgent(c Caller) Caller {
+	c.Store = kvstore.NewStore(kvstore.WithReserve(c.Store.Conn))
+	return c
+}
+
+func (s Service) concludeUrgent(err error) (gone bool, _ error) {
+	if err == nil || err == ErrClaimGone {
+		return err != nil, nil
+	}
+	s.UrgentFailed(err)
+	return false, kvstore.StatusOf(err).Err()
+}
+
+// open returns the queue and the caller of a request, unless one of the checks of its other fields has failed.
+func (s Service) open(ctx context.Context, namespace []byte, name string, checks ...error) (*queue, Caller, error) {
+	err := cmp.Or(cmp.Or(checks...), CheckName(name), checkRange("the size of the namespace", len(namespace), 0, namespaceBytesMax))
+	if err != nil {
+		return nil, Caller{}, kvstore.StatusOf(err).Err()
+	}
+	store, key := s.Identify(ctx)
+	return s.Module.queueIn(string(namespace), name), Caller{store, key}, nil
+}
+
+func headerOf(ctx context.Context, name string) string {
+	value, _ := rpc.Header(ctx, name)
+	return requestid.FromHTTP(value)
+}
+
+// checkKnown rejects the fields of a later version, which would otherwise be dropped.
+func checkKnown(messages ...proto.Message) error {
+	for _, m := range messages {
+		if len(m.ProtoReflect().GetUnknown()) > 0 {
+			return errUnknownOption
+		}
+	}
+	return nil
+}
+
+// checkWorkers also shortens their names.
+func checkWorkers(workers ...*queuepb.Worker) error {
+	err := checkRange("the number of workers", len(workers), 0, queueplan.ClaimantsMax)
+	for _, w := range workers {
+		err = cmp.Or(err, checkKnown(w), checkRange("ttl", time.Duration(w.Ttl), time.Second, TTLMax))
+		w.Name = clip(w.Name)
+	}
+	return err
+}
+
+func checkRange[T cmp.Ordered](name string, value, least, most T) error {
+	if value < least || value > most {
+		return kvstore.Invalid(name, "must be from %v to %v", least, most)
+	}
+	return nil
+}

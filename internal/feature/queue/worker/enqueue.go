@@ -1,0 +1,92 @@
+package worker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/system/pause"
+)
+
+// Enqueue adds a job that has all its options set, and retries for at most the time limit. After a transient error, the job may have
+// been added.
+//
+// All attempts have the same request ID, which protects against one that arrives late. They also name the same key in the
+// queue, which Enqueue gives the job if it has none. At a cluster that ignores IDs, and after a cutover, only that key
+// deduplicates. Each attempt gets a new position, since the key outlasts this loop.
+func Enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (queue.Added, error) {
+	if len(job.Key) == 0 {
+		setKey(job, []byte(rand.Text()), limit)
+	}
+	if err := queue.CheckPut(job); err != nil {
+		return queue.Added{}, asRejection(err)
+	}
+	o := enqueue(ctx, conn, name, job, limit)
+	return o.Added, o.Err
+}
+
+// setKey gives a job a key that outlasts the attempts within a time limit.
+func setKey(job *queuepb.Job, key []byte, limit time.Duration) {
+	job.Key, job.KeyTtl = key, int64(limit+time.Minute)
+}
+
+// enqueue is Enqueue for a valid job with a key.
+func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (o Outcome) {
+	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
+	defer cancel()
+	id := rand.Text()           // the route has to recognize a repetition, which members do not report for an ID from requestid.New
+	timeout := conn.Timeout / 2 // leaves time for a second attempt
+	byGRPC := func() (err error) {
+		o.Added, err = queue.Enqueue(ctx, conn.Store, name, job, queue.RequestID{Text: id})
+		return err
+	}
+	byHTTP := func() (err error) {
+		header := http.Header{}
+		header.Set(requestid.Header, id)
+		if position := conn.Position(ctx); position.History != 0 {
+			header.Set(requestid.PositionHeader, position.String())
+		}
+		o.Added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
+			Method: http.MethodPost, Path: "queues/" + name, Query: queue.FormatPut(job), Body: job.Body,
+			Idempotent: true, Header: header, Timeout: timeout,
+		})
+		return err
+	}
+	mayBeAdded, err := repeat(ctx, func() error {
+		err := send(ctx, conn, byGRPC, byHTTP)
+		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time
+			timeout = min(2*timeout, 2*conn.Timeout)
+		}
+		return err
+	})
+	o.Err, o.Uncertain = err, err != nil && mayBeAdded
+	return o
+}
+
+// repeat makes attempts to add jobs until one ends without a transient error, or ctx ends, and returns the last error. mayBeAdded
+// says that an attempt has failed without showing that it has added nothing. It may even take effect after a later one was refused.
+func repeat(ctx context.Context, attempt func() error) (mayBeAdded bool, _ error) {
+	var retry pause.Backoff
+	for isFirst := true; ; isFirst = false {
+		err := attempt()
+		if err == nil || (isFirst && failover.Misdirected(err)) {
+			return mayBeAdded, err
+		}
+		if !failover.Transient(err) {
+			return mayBeAdded || !isRefusal(err), err
+		}
+		mayBeAdded = true
+		if ctx.Err() != nil {
+			return true, err
+		}
+		retry.Wait(ctx)
+	}
+}

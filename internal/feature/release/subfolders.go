@@ -1,0 +1,102 @@
+package release
+
+import (
+	"context"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
+	"github.com/kvorum/kvorum/internal/feature/release/plan"
+)
+
+// Subfolders returns the subfolders that have releases of their own, which the folder's releases leave out (RO9). The
+// grant on a folder's releases covers them, and a user with a narrower one finds none.
+func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
+	var names []string
+	err := f.walkSubfolders(ctx, func(inner Folder) (bool, error) {
+		own, err := inner.hasOwnReleases(ctx)
+		if own {
+			names = append(names, inner.Prefix[len(f.Prefix):])
+		}
+		return own, err
+	})
+	return Outermost(names), err
+}
+
+// walkSubfolders visits the subfolders that have keys below Root. If visit returns true, those within that one may be skipped.
+func (f Folder) walkSubfolders(ctx context.Context, visit func(Folder) (skip bool, _ error)) error {
+	if f.MayRead != nil && !f.MayRead(ctx, Root+f.Prefix) {
+		return nil
+	}
+	rest := txn.Prefix(Root + f.Prefix)
+	rest.KeysOnly, rest.Limit = true, 1
+	for {
+		limited, cancel := context.WithTimeout(ctx, f.Timeout)
+		page, err := f.Store.KV.Range(limited, rest)
+		cancel()
+		if err != nil && !isDenial(err) {
+			return err
+		}
+		first := txn.First(page)
+		if first == nil {
+			return nil
+		}
+		folder, prefix, ok := FolderOf(string(first.Key))
+		if !ok || len(folder) < len(f.Prefix) {
+			rest.Key = slices.Concat(first.Key, []byte{0})
+			continue
+		}
+		rest.Key = []byte(kvstore.PrefixEnd(prefix))
+		if folder == f.Prefix {
+			continue
+		}
+		inner := f
+		inner.Prefix = folder
+		if skip, err := visit(inner); err != nil {
+			return err
+		} else if skip {
+			rest.Key = []byte(kvstore.PrefixEnd(Root + folder))
+		}
+	}
+}
+
+// hasOwnReleases reports whether a release of the folder has been promoted or is running. An attempt that has failed leaves
+// records too, but the keys still belong to whoever has released them before.
+func (f Folder) hasOwnReleases(ctx context.Context) (bool, error) {
+	if CheckFolder(f.Prefix) != nil {
+		return false, nil
+	}
+	for _, limit := range []int64{1, 0} { // the newest record usually decides, so that the others need not be read
+		l, err := f.readNewest(ctx, limit)
+		if err != nil {
+			return false, err
+		}
+		for _, r := range l.records {
+			if r.Status == Released || r.Status == Running {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}
+
+// leftOut returns the subfolders that a release has left out, together with some more.
+func (r record) leftOut(more plan.Subfolders) plan.Subfolders {
+	return Outermost(append(decodeSubfolders(r.Without), more...))
+}
+
+// encodeSubfolders returns names for a record. They need not be text.
+func encodeSubfolders(names plan.Subfolders) (encoded [][]byte) {
+	for _, name := range names {
+		encoded = append(encoded, []byte(name))
+	}
+	return encoded
+}
+
+func decodeSubfolders(encoded [][]byte) plan.Subfolders {
+	var names []string
+	for _, name := range encoded {
+		names = append(names, string(name))
+	}
+	return Outermost(names)
+}

@@ -1,0 +1,101 @@
+// Package requestid defines how a client identifies a write, so that the cluster executes it once however often it is
+// sent. docs/decisions/0030-request-ids.md states the rules R1 to R8.
+//
+// Proxies forward the headers; etcd and earlier versions ignore them.
+package requestid
+
+import (
+	"crypto/rand"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+)
+
+const (
+	// Header is the gRPC metadata or HTTP header that contains the ID, which is any text.
+	Header = "idempotency-key"
+
+	// PositionHeader is the gRPC metadata that contains a Position. Servers send it in the trailer of a health check,
+	// and clients send the same value with every attempt of a write.
+	PositionHeader = "kvorum-position"
+
+	// ResultHeader is the gRPC metadata or HTTP header with which a response says that its ID was honored. Its value is
+	// Executed or Repeated.
+	ResultHeader = "kvorum-idempotency"
+
+	// RepetitionHeader marks a call that may follow an attempt whose response was lost. Only a call that would otherwise wait
+	// before it writes needs it.
+	RepetitionHeader = "kvorum-repetition"
+
+	// ConfirmHeader makes a health check wait until a quorum has confirmed the member's leader. Clients send it before a
+	// write that takes no ID. etcd and earlier versions ignore it.
+	ConfirmHeader = "kvorum-confirm"
+
+	// CaughtUpHeader makes a health check fail while the member catches up after a start, a freeze or a partition. At other
+	// times it needs no quorum. etcd and earlier versions ignore it.
+	CaughtUpHeader = "kvorum-caught-up"
+)
+
+// The values of ResultHeader.
+const (
+	Executed = "executed" // this attempt was the first to be applied
+	Repeated = "repeated" // this attempt has received the outcome of an earlier one
+)
+
+// generatedPrefix marks the IDs of automatic retries. Nothing reads their ResultHeader, so members omit it.
+const generatedPrefix = "kvorum:"
+
+// New returns the ID for a write whose caller has not chosen one.
+func New() string { return generatedPrefix + rand.Text() }
+
+// OfPart returns the ID of one of several commands of a request, or "" if the request has no ID.
+func OfPart(id string, index int) string {
+	if id == "" {
+		return ""
+	}
+	return id + "#" + strconv.Itoa(index)
+}
+
+// Chosen reports whether an application has chosen an ID, and so expects a ResultHeader.
+func Chosen(id string) bool { return id != "" && !strings.HasPrefix(id, generatedPrefix) }
+
+// FromHTTP returns the ID in an HTTP header as gRPC metadata, which permits only printable ASCII.
+func FromHTTP(id string) string {
+	if strings.ContainsFunc(id, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return strconv.QuoteToASCII(id)
+	}
+	return id
+}
+
+// Retention is how long a cluster keeps the record of a request, unless newer records displace it.
+const Retention = 10 * time.Minute
+
+// Refusals are the errors that a cluster records as the outcome of a request. Records contain their indexes, so the
+// list is part of the state's format.
+var Refusals = []*fault.Fault{
+	fault.KeyNotFound, fault.LeaseNotFound, fault.LeaseExists, fault.Compacted, fault.FutureRevision,
+}
+
+// Position is a place in a cluster's sequence of records.
+type Position struct {
+	History uint64 // identifies the sequence; 0 if it is unknown
+	Offset  uint64
+}
+
+// String returns the value of PositionHeader.
+func (p Position) String() string {
+	return strconv.FormatUint(p.History, 16) + "-" + strconv.FormatUint(p.Offset, 16)
+}
+
+// ParsePosition is the inverse of String. It returns the zero value for invalid text or an unknown lineage.
+func ParsePosition(text string) Position {
+	first, second, _ := strings.Cut(text, "-")
+	history, errHistory := strconv.ParseUint(first, 16, 64)
+	offset, errOffset := strconv.ParseUint(second, 16, 64)
+	if errHistory != nil || errOffset != nil || history == 0 {
+		return Position{}
+	}
+	return Position{history, offset}
+}

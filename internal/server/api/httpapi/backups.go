@@ -1,0 +1,109 @@
+package httpapi
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/monitoring/health"
+	"github.com/kvorum/kvorum/internal/monitoring/health/procedure"
+)
+
+// Backups are the automatic backups of a cluster.
+type Backups interface {
+	// Location returns the directory or bucket, and Interval the time between two backups.
+	Location() string
+	Interval() time.Duration
+
+	// Last returns what a member knows of the last backup since it became leader. It does not block.
+	Last() LastBackup
+
+	// List returns all backups, the newest first.
+	List(ctx context.Context) ([]Backup, error)
+
+	// Save makes a backup now.
+	Save(ctx context.Context) (Backup, error)
+
+	// Verify reads a backup and compares it with its checksum.
+	Verify(ctx context.Context, id string) (Backup, error)
+}
+
+// LastBackup is the result of the last backup.
+type LastBackup = health.LastBackup
+
+// Backup is a backup that was read back and compared when it was made.
+type Backup struct {
+	ID        string
+	Time      time.Time
+	Revision  int64
+	Size      int64
+	Encrypted bool
+}
+
+func backupOf(b Backup) *apiclient.Backup {
+	return &apiclient.Backup{
+		ID: b.ID, Time: health.Time{Time: b.Time}, Revision: b.Revision, Size: b.Size, Encrypted: b.Encrypted, Verified: true,
+	}
+}
+
+var errNoBackups = status.Error(codes.FailedPrecondition, "kvorum: there are no automatic backups: set --backup-to on all members")
+
+// backupStore serves the routes of automatic backups.
+type backupStore struct{ *member }
+
+func (bs backupStore) listBackups(r *request) (*apiclient.Backups, error) {
+	response := &apiclient.Backups{Backups: []apiclient.Backup{}}
+	if bs.options.Backups == nil {
+		return response, nil
+	}
+	location := bs.options.Backups.Location()
+	response.Location = &location
+	all, err := bs.options.Backups.List(r.ctx)
+	for _, b := range all {
+		response.Backups = append(response.Backups, *backupOf(b))
+	}
+	return response, err
+}
+
+func (bs backupStore) startBackup(r *request) (*apiclient.Backup, error) {
+	if bs.options.Backups == nil {
+		return nil, errNoBackups
+	}
+	b, err := bs.options.Backups.Save(r.Context())
+	return backupOf(b), err
+}
+
+func (bs backupStore) verifyBackup(r *request) (*apiclient.Backup, error) {
+	if bs.options.Backups == nil {
+		return nil, errNoBackups
+	}
+	b, err := bs.options.Backups.Verify(r.Context(), r.PathValue("id"))
+	if err != nil && b.ID == "" {
+		return nil, err
+	}
+	response := backupOf(b)
+	if err != nil {
+		response.Verified, response.Error = false, err.Error()
+	}
+	return response, nil
+}
+
+// restoreSteps returns how to restore the cluster on the machine of this member, or a copy anywhere.
+func (bs backupStore) restoreSteps(r *request) (*procedure.Restore, error) {
+	if bs.options.Backups == nil {
+		return nil, errNoBackups
+	}
+	revision, err := r.number64("revision", 0, 1, math.MaxInt64)
+	if err != nil {
+		return nil, err
+	}
+	own, _ := bs.backend.View().Member(bs.backend.Status().Member)
+	steps := procedure.ToRestore(bs.options.Backups.Location(), revision, procedure.Member{
+		Name: own.Name, PeerURLs: own.PeerURLs, OwnCA: bs.options.Machine().OwnCA,
+	})
+	return &steps, nil
+}

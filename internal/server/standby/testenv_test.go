@@ -1,0 +1,5 @@
+package standby_test
+
+import "github.com/kvorum/kvorum/internal/testenv"
+
+func init() { testenv.MostlyWaiting() }

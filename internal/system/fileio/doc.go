@@ -1,0 +1,2 @@
+// Package fileio locks files, and reads and writes large files efficiently.
+package fileio
