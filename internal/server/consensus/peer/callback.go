@@ -17,6 +17,11 @@ import (
 // A request has a number from the same sequence as the connections that this member dials.
 // So the other member knows which of two connections of a channel is the newer one,
 // whichever side opened it.
+//
+// A slow dial can succeed while a callback is on its way. This member then keeps the callback, and
+// may abandon the dial after its hello has left. The other member must choose the callback too, so
+// a request has a higher number than all dials that it competes with: their numbers are assigned
+// before the first of them begins.
 
 const (
 	// callbackDelay is how long dialing may take before a callback is requested as well.
@@ -50,8 +55,9 @@ func (m *member) connect(ctx context.Context, channel Channel) (*connection, err
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dialing, calling, failed := make(chan attempted, 1), make(chan attempted, 1), make(chan struct{})
+	targets := m.p.targets(m.addresses()) // before awaitCallback takes its number
 	go func() {
-		conn, err := m.dialMember(ctx, channel)
+		conn, err := m.dialMember(ctx, targets, channel)
 		dialing <- attempted{conn, err}
 	}()
 	go func() {
@@ -273,7 +279,7 @@ func (m *member) handleCallback(payload []byte) error {
 	m.p.start(func(ctx context.Context) {
 		own := m.p.hello(channel, m.id)
 		own.callback = attempt
-		raw, response, _, err := m.p.dialFirst(ctx, m.addresses(), own)
+		raw, response, _, err := m.p.dialFirst(ctx, m.p.targets(m.addresses()), own)
 		m.callingBack.Add(-1)
 		if err != nil {
 			if r, ok := refused(err); !ok || r != Superseded {
@@ -339,7 +345,7 @@ func (m *member) watchDialing(ctx context.Context) {
 // Probe returns the first address at which a member answers, which may be this one. The error is a *Refused if
 // that member says that this one was removed.
 func (p *Peers) Probe(ctx context.Context, id uint64, addresses []string) (string, error) {
-	raw, _, address, err := p.dialFirst(ctx, addresses, p.hello(None, id))
+	raw, _, address, err := p.dialFirst(ctx, p.targets(addresses), p.hello(None, id))
 	if err == nil {
 		raw.Close()
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -110,6 +112,43 @@ func TestSilentAddress_IsReplacedByCallback(t *testing.T) {
 		return len(again.messages) > 0
 	})
 	t.Logf("away for %v", time.Since(began))
+}
+
+// A dial that completes while a callback is on its way gives both members two connections. They must keep the same one.
+func TestSlowDial_LosesNothingToACallback(t *testing.T) {
+	const closed = "http://127.0.0.1:1"
+	for _, slowAddress := range []string{"the member's", "an earlier one"} {
+		for delay := callbackDelay - 5*latency; delay < callbackDelay+10*latency; delay += latency {
+			t.Run(fmt.Sprint(slowAddress, "/", delay), func(t *testing.T) {
+				virtual(t, func(t *testing.T, w network) {
+					b := w.start(2)
+					addresses := []string{b.url}
+					if slowAddress == "an earlier one" {
+						addresses = []string{closed, b.url}
+					}
+					a := w.start(1, machine(70, 100), func(o *Options) {
+						o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+							if address == addresses[0] {
+								pause.For(ctx, delay)
+							}
+							return w.dialURL(ctx, address)
+						}
+					})
+					for _, n := range []*node{a, b} {
+						n.p.SetMembership(Membership{Index: 1, Members: []Member{{1, []string{a.url}}, {2, addresses}}})
+					}
+					a.p.Send([]*pb.Message{message(pb.MsgHeartbeat, a, b, 1, nil), message(pb.MsgApp, a, b, 1, nil), snapshot(a, b, 5, 60)})
+					if sent := a.snapshotEnd(); !sent {
+						t.Errorf("the snapshot is lost:\n%s", a.log)
+					}
+					time.Sleep(time.Second)
+					if len(b.messages) != 3 || len(a.lost) > 0 {
+						t.Errorf("%d of 3 messages arrive, and %d losses are reported:\n%s", len(b.messages), len(a.lost), a.log)
+					}
+				})
+			})
+		}
+	}
 }
 
 func TestRemovedMember_LearnsItOverCallbacks(t *testing.T) {

@@ -94,7 +94,7 @@ func (p *Peers) checkClone(ctx context.Context, raw net.Conn, h *hello) (confirm
 	confirmed, rejection := lineage.CheckClone(h.run(), connected, func() (lineage.Run, bool) {
 		ctx, cancel := context.WithTimeout(ctx, min(cloneTimeout, p.o.DialTimeout/2))
 		defer cancel()
-		probe, response, _, err := p.dialFirst(ctx, m.addresses(), p.hello(None, h.from))
+		probe, response, _, err := p.dialFirst(ctx, p.targets(m.addresses()), p.hello(None, h.from))
 		if err != nil {
 			return lineage.Run{}, false
 		}

@@ -200,9 +200,24 @@ func (m *member) addresses() []string {
 
 var errNoAddress = errors.New("peer: no address is known")
 
+// A target is an address to dial, and the attempt number for its hello.
+type target struct {
+	address string
+	attempt uint64
+}
+
+// targets assigns increasing attempt numbers to addresses.
+func (p *Peers) targets(addresses []string) []target {
+	all := make([]target, len(addresses))
+	for i, address := range addresses {
+		all[i] = target{address, p.attempts.Add(1)}
+	}
+	return all
+}
+
 // dialMember dials the member.
-func (m *member) dialMember(ctx context.Context, channel Channel) (*connection, error) {
-	raw, response, address, err := m.p.dialFirst(ctx, m.addresses(), m.p.hello(channel, m.id))
+func (m *member) dialMember(ctx context.Context, targets []target, channel Channel) (*connection, error) {
+	raw, response, address, err := m.p.dialFirst(ctx, targets, m.p.hello(channel, m.id))
 	m.recordDial(ctx, err)
 	if err != nil {
 		return nil, err
@@ -213,15 +228,16 @@ func (m *member) dialMember(ctx context.Context, channel Channel) (*connection, 
 	return m.p.newConnection(raw, channel, response, nil), nil
 }
 
-// dialFirst dials addresses in turn until one accepts the connection.
-func (p *Peers) dialFirst(ctx context.Context, addresses []string, own hello) (raw net.Conn, response *hello, address string, err error) {
+// dialFirst dials targets in turn until one accepts the connection.
+func (p *Peers) dialFirst(ctx context.Context, targets []target, own hello) (raw net.Conn, response *hello, address string, err error) {
 	err = errNoAddress
-	for i, address := range addresses {
-		raw, response, dialErr := p.dial(ctx, address, own)
+	for i, to := range targets {
+		own.attempt = to.attempt
+		raw, response, dialErr := p.dial(ctx, to.address, own)
 		if dialErr == nil {
-			return raw, response, address, nil
+			return raw, response, to.address, nil
 		}
-		dialErr = failure(address, dialErr)
+		dialErr = failure(to.address, dialErr)
 		if i == 0 {
 			err = dialErr
 		} else {
@@ -250,7 +266,6 @@ func (p *Peers) dial(ctx context.Context, address string, own hello) (_ net.Conn
 	late := context.AfterFunc(ctx, func() { raw.SetDeadline(time.Unix(1, 0)) })
 	defer late()
 
-	own.attempt = p.attempts.Add(1)
 	// Read even if the write fails. With TLS 1.3, the other member rejects a certificate after the handshake has
 	// completed here: it sends an alert and closes the connection, and only a read returns that alert.
 	_, writeErr := raw.Write(own.append(nil))

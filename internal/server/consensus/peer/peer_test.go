@@ -76,20 +76,19 @@ func options() Options {
 
 func start(t *testing.T, id uint64, change ...func(*Options)) *node {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	return startOn(t, l, id, change...)
+	return kernel(t).start(id, change...)
 }
 
-func startOn(t *testing.T, l net.Listener, id uint64, change ...func(*Options)) *node {
+func (w network) startOn(l net.Listener, id uint64, change ...func(*Options)) *node {
+	t := w.t
 	t.Helper()
 	n := &node{
 		t: t, url: "http://" + l.Addr().String(), dir: t.TempDir(), log: &lines{},
-		messages: make(chan *pb.Message, 1<<20), files: make(chan string, 100),
-		sent: make(chan bool, 100), lost: make(chan uint64, 1<<20), removed: make(chan struct{}, 1),
+		messages: make(chan *pb.Message, 1<<14), files: make(chan string, 100),
+		sent: make(chan bool, 100), lost: make(chan uint64, 100), removed: make(chan struct{}, 1),
 	}
 	o := options()
-	o.ID, o.Dir = id, n.dir
+	o.ID, o.Dir, o.Dial = id, n.dir, w.dialURL
 	o.Deliver = func(m *pb.Message) { n.messages <- m }
 	o.Unreachable = func(id uint64) {
 		select {

@@ -27,10 +27,7 @@ func TestTLS_RequiresTrustedCertificates(t *testing.T) {
 		must(t, err)
 		l, err := listen.Listen(context.Background(), []url.URL{{Scheme: "https", Host: "127.0.0.1:0"}}, listen.Options{Credentials: credentials})
 		must(t, err)
-		n := startOn(t, l, id, machine(70, 3<<20), func(o *Options) {
-			// On a busy machine, a handshake may outlast callbackDelay. The dialed connection and the callback can then replace each
-			// other, which loses messages.
-			o.NoCallbacks = true
+		n := kernel(t).startOn(l, id, machine(70, 3<<20), func(o *Options) {
 			o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 				return credentials.Dial(ctx, "tcp", strings.TrimPrefix(address, "https://"))
 			}
