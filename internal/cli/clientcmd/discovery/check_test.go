@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	_ "github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestParse_ChecksRealServers(t *testing.T) {
