@@ -35,6 +35,9 @@ func TestEvents_CostNoMoreThanWithEtcd(t *testing.T) {
 	events := slices.DeleteFunc([]event{restartEvent, removalEvent, killEvent, freezeEvent, cutEvent, quorumEvent}, func(e event) bool {
 		return !regexp.MustCompile(*eventsFlag).MatchString(e.name)
 	})
+	if *eventsFlag == "" {
+		events = testenv.Sample(t, 1, events)
+	}
 	var programs []foreignProgram
 	for _, p := range foreignPrograms {
 		if regexp.MustCompile(*programsFlag).MatchString(p.name) {
@@ -101,7 +104,7 @@ func formatTable(programs []foreignProgram, events []event, ofKvorum, ofEtcd los
 
 // TestEvents_KeepPatroniAndEtcdctlRunning runs a part of that table with kvorum alone, and ignores the seconds.
 func TestEvents_KeepPatroniAndEtcdctlRunning(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	testenv.Parallel(t)
 	programs := slices.DeleteFunc(slices.Clone(foreignPrograms), func(p foreignProgram) bool {
 		return p.name != "Patroni" && !strings.HasPrefix(p.name, "etcdctl")

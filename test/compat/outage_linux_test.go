@@ -5,7 +5,9 @@ package compat
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -161,9 +163,10 @@ func (o outage) results(t *testing.T, program string, attempts ...uint) map[stri
 
 func TestOutage_ServesWhatEtcdServes(t *testing.T) {
 	forEachEtcd(t, func(t *testing.T, etcd string) {
-		for name, o := range outages {
+		for _, name := range testenv.Sample(t, 2, slices.Sorted(maps.Keys(outages))) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
+				o := outages[name]
 				theirs, ours := o.results(t, etcd, 0, 1, 3), o.results(t, process.Binary(t), 0, 1, 3)
 				served := 0
 				for call, err := range theirs {

@@ -3,6 +3,7 @@
 package compat
 
 import (
+	stdcmp "cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -28,8 +29,8 @@ import (
 )
 
 var (
-	replayRequests = flag.Int("replay-requests", 20_000, "number of requests in TestReplay_MatchesEachEtcd")
-	randomSwaps    = flag.Int("swaps", 100, "number of swaps from each etcd in TestSwap_RandomRequests")
+	replayRequests = flag.Int("replay-requests", 0, "number of requests in TestReplay_MatchesEachEtcd; default 3,000, or 20,000 with -exhaustive")
+	randomSwaps    = flag.Int("swaps", 0, "number of swaps from each etcd in TestSwap_RandomRequests; default 6, or 100 with -exhaustive")
 )
 
 // logAdoptionFailed is in the log of a member that leaves the takeover to the owner of the newest log.
@@ -43,7 +44,8 @@ func TestReplay_MatchesEtcd(t *testing.T) {
 
 func TestReplay_MatchesEachEtcd(t *testing.T) {
 	testenv.Campaign(t)
-	forEachRelease(t, func(t *testing.T, etcd string) { testReplay(t, etcd, *replayRequests) })
+	requests := stdcmp.Or(*replayRequests, testenv.CampaignSize(3000, 20_000))
+	forEachRelease(t, func(t *testing.T, etcd string) { testReplay(t, etcd, requests) })
 }
 
 // testReplay gives etcd's directory an old database, so that an import must replay all later requests from the log.
@@ -83,7 +85,7 @@ func testReplay(t *testing.T, etcd string, requests int) {
 func TestSwap_RandomRequests(t *testing.T) {
 	testenv.Campaign(t)
 	forEachEtcd(t, func(t *testing.T, etcd string) {
-		for run := range uint64(*randomSwaps) {
+		for run := range uint64(stdcmp.Or(*randomSwaps, testenv.CampaignSize(6, 100))) {
 			t.Run(fmt.Sprint(run), func(t *testing.T) {
 				t.Parallel()
 				c := newSwapCluster(t, etcd, 3)

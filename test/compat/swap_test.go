@@ -57,7 +57,7 @@ func (c *swapCluster) shuffled(r *mathrand.Rand) []*swapMember {
 func TestSwap_RunningCluster(t *testing.T) {
 	testenv.Campaign(t)
 	forEachRelease(t, func(t *testing.T, etcd string) {
-		for _, size := range []int{1, 3, 5} {
+		for _, size := range testenv.Sample(t, 1, []int{1, 3, 5}) {
 			t.Run(fmt.Sprint(size), func(t *testing.T) { testSwap(t, etcd, size) })
 		}
 	})

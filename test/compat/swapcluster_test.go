@@ -46,24 +46,34 @@ type swapMember struct {
 	flags                  []string
 }
 
-// forEachEtcd runs a test with the oldest and the newest supported version of etcd, and with the servers of -etcds.
+// forEachEtcd runs a test with the oldest or the newest supported version of etcd, or with both in an exhaustive run.
 func forEachEtcd(t *testing.T, test func(t *testing.T, etcd string)) {
-	t.Run("3.4", func(t *testing.T) { test(t, etcd34(t)) })
-	t.Run("3.7", func(t *testing.T) { test(t, etcd37(t)) })
-	for _, binary := range filepath.SplitList(*etcdsFlag) {
-		t.Run(filepath.Base(binary), func(t *testing.T) { test(t, binary) })
-	}
+	forEachVersion(t, 1, []string{"3.4", "3.7"}, test)
 }
 
-// forEachRelease is like forEachEtcd, and adds releases of 3.5 and 3.6. It is for tests of what differs between them: the
-// files, the rules of the log, and watches.
+// forEachRelease runs a test with two releases of etcd from 3.4 to 3.7, or with all in an exhaustive run. It is for tests of
+// what differs between them: the files, the rules of the log, and watches.
 func forEachRelease(t *testing.T, test func(t *testing.T, etcd string)) {
-	forEachEtcd(t, test)
-	for _, version := range builds.EarlierEtcds {
+	forEachVersion(t, 2, append([]string{"3.4", "3.7"}, builds.EarlierEtcds...), test)
+}
+
+// forEachVersion runs a test with a sample of n versions, and with the servers of -etcds.
+func forEachVersion(t *testing.T, n int, versions []string, test func(t *testing.T, etcd string)) {
+	for _, version := range testenv.Sample(t, n, versions) {
 		t.Run(version, func(t *testing.T) {
-			testenv.Campaign(t)
-			test(t, builds.EarlierEtcd(t, version))
+			switch version {
+			case "3.4":
+				test(t, etcd34(t))
+			case "3.7":
+				test(t, etcd37(t))
+			default:
+				testenv.Campaign(t)
+				test(t, builds.EarlierEtcd(t, version))
+			}
 		})
+	}
+	for _, binary := range filepath.SplitList(*etcdsFlag) {
+		t.Run(filepath.Base(binary), func(t *testing.T) { test(t, binary) })
 	}
 }
 

@@ -53,13 +53,16 @@ func TestFailureMatrix_SwapSample(t *testing.T) {
 
 func TestFailureMatrix_Swap(t *testing.T) {
 	testenv.Campaign(t)
+	var cells []swapCell
 	for _, phase := range swapPhases {
 		for _, fault := range swapFaults {
 			for victim := range 3 {
-				swapCell{phase, fault, victim + 1, "continue"}.run(t)
-				swapCell{phase, fault, victim + 1, "rollback"}.run(t)
+				cells = append(cells, swapCell{phase, fault, victim + 1, "continue"}, swapCell{phase, fault, victim + 1, "rollback"})
 			}
 		}
+	}
+	for _, cell := range testenv.Sample(t, 12, cells) {
+		cell.run(t)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // A cluster is lost with all its machines. One command on one of the new machines restores it
 // from the bucket, and the others join.
 func TestBackup_RebuildsACluster(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	bucket := s3server.New(t)
 	const keys = 50
 	lost := newSite(t)
@@ -64,7 +64,7 @@ func TestBackup_RebuildsACluster(t *testing.T) {
 // ones, or a directory on which no server starts and with which the next restore continues. The
 // old data are never lost.
 func TestBackup_RestoreKilled(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	const keys = 100
 	backups := t.TempDir()

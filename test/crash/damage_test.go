@@ -188,7 +188,8 @@ func (s site) wantRefused(t *testing.T, p *process, before []string, all []writt
 
 // TestDamageMatrix damages each file of a data directory in each way. The server must either have
 // all acknowledged writes, or be refused without a change. Then recover must save the data: all of
-// them, unless they were only in the damaged segment of the log.
+// them, unless they were only in the damaged segment of the log. The full tier only flips a bit in each file
+// of a killed server.
 func TestDamageMatrix(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
@@ -198,7 +199,12 @@ func TestDamageMatrix(t *testing.T) {
 		"halved":  func(b []byte) []byte { return b[:len(b)/2] },
 		"flipped": flipMiddle,
 	}
-	for stop, signal := range map[string]syscall.Signal{"stopped": syscall.SIGTERM, "killed": syscall.SIGKILL} {
+	signals := map[string]syscall.Signal{"stopped": syscall.SIGTERM, "killed": syscall.SIGKILL}
+	if !testenv.InCampaign() {
+		damages = map[string]func([]byte) []byte{"flipped": flipMiddle}
+		delete(signals, "stopped")
+	}
+	for stop, signal := range signals {
 		original := newSite(t)
 		flushed := original.session(t, nil, 20, 5_000, syscall.SIGTERM)
 		all := original.session(t, flushed, 35, 20_000, signal) // fills more than half of a segment
@@ -245,7 +251,7 @@ func TestDamageMatrix(t *testing.T) {
 
 // The log does not reach back to the first keys, so recover has only the rows of the table.
 func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	original := newSite(t)
 	all := original.session(t, nil, 60, 30_000, syscall.SIGTERM)

@@ -71,7 +71,7 @@ func writes(t *testing.T, what string, m *resident) {
 
 // Each member that others cannot dial takes part fully, whatever the reason.
 func TestOneDirection_Suffices(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
@@ -118,7 +118,7 @@ func TestOneDirection_SufficesToJoin(t *testing.T) {
 }
 
 func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
@@ -187,7 +187,7 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 }
 
 func TestName_MayResolveLateAndDisappear(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
@@ -203,7 +203,7 @@ func TestName_MayResolveLateAndDisappear(t *testing.T) {
 }
 
 func TestMemberBehindNAT_TakesPart(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.behindNAT(3)}

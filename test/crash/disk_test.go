@@ -218,7 +218,8 @@ func TestFailedSync_StopsServer(t *testing.T) {
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
 		testenv.Missing(t, "strace cannot be run here: %v", err)
 	}
-	for _, call := range []string{"fdatasync", "fsync", "pwrite64"} {
+	calls := []string{"fdatasync", "fsync", "pwrite64"}
+	for _, call := range calls[:testenv.ByTier(1, 1, len(calls))] {
 		t.Run(call, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)

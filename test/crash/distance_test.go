@@ -61,7 +61,7 @@ func delayedAddress(t *testing.T, behind string, delay time.Duration) string {
 
 // With five members, a read at a follower takes two round trips. That is longer than the interval between its retries.
 func TestReadsAndRenewals_SucceedAt300msRoundTrip(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: []string{"--logger=zap"}}
 	for range 5 {

@@ -5,6 +5,9 @@
 // slow. No acknowledged write may be lost, every fault must be reported in one
 // clear line, and a refused start must change nothing.
 //
+// The full tier has one case for each kind of fault. The campaign adds the matrices, the long variants, and the tests that
+// check times, which do not run beside others.
+//
 // The test flag -duration sets how long the random failures last, and -seed repeats
 // the random choices of a run, as far as processes allow.
 //

@@ -80,7 +80,7 @@ func (h *drillHost) doctor(text string) (out string) {
 
 // The others call too late to prevent the bootstrap. They cannot be authenticated, so they are only reported.
 func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	d := readmeDrill(t, "")
 	m1, others := d.hosts[0], d.hosts[1:]
 	m1.kill()
@@ -124,7 +124,7 @@ func TestDrill_RollbackAcrossRestart(t *testing.T) {
 
 // The disk is a snapshot of the running machine, so only the leader knows that the member had more.
 func TestDrill_RollbackWithinRun(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	d := readmeDrill(t, "")
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
 	for _, h := range []*drillHost{witness, m2} {
@@ -209,7 +209,7 @@ func TestDrill_LostQuorum(t *testing.T) {
 
 // The first member loses its disk, and has the CA in a file. It gets the same IDs and a trusted certificate again.
 func TestDrill_FirstMemberBootstrapsAgain(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	ca := t.TempDir()
 	run(t, kvorum, "cert", "authority", "--dir", ca)
 	d := readmeDrill(t, "--authority-file "+filepath.Join(ca, "authority.pem"))
@@ -224,7 +224,7 @@ func TestDrill_FirstMemberBootstrapsAgain(t *testing.T) {
 
 // Two of three members start empty while the third is down.
 func TestDrill_BootstrapTwice(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	d := etcdDrill(t)
 	m1, m2, m3 := d.hosts[0], d.hosts[1], d.hosts[2]
 	d.write(m3)
@@ -259,7 +259,7 @@ func TestDrill_BootstrapTwice(t *testing.T) {
 
 // The machines are restored one after the other with the token of the running cluster, so they keep their IDs.
 func TestDrill_RestoreOnAllMachines(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	d := etcdDrill(t)
 	m1, m2, m3 := d.hosts[0], d.hosts[1], d.hosts[2]
 	file := filepath.Join(d.client.home, "snapshot.db")

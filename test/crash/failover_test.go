@@ -44,10 +44,9 @@ func (c *cluster) proxy() string {
 }
 
 // eachMemberFailure runs a test with three members, of which the leader or a follower is killed, frozen or cut off when the
-// test calls fail. The full tier runs only the frozen leader.
+// test calls fail.
 func eachMemberFailure(t *testing.T, test func(t *testing.T, c *cluster, victim *clusterMember, fail func() (undo func()))) {
-	testenv.Full(t)
-	t.Parallel()
+	testenv.Campaign(t)
 	faults := map[string]func(*cluster, *clusterMember) (undo func()){
 		"killed": func(c *cluster, m *clusterMember) func() { return c.killed(m) },
 		"frozen": func(_ *cluster, m *clusterMember) func() { return paused(m) },
@@ -60,9 +59,6 @@ func eachMemberFailure(t *testing.T, test func(t *testing.T, c *cluster, victim 
 	for _, role := range []string{"leader", "follower"} {
 		for name, inject := range faults {
 			t.Run(role+" "+name, func(t *testing.T) {
-				if role != "leader" || name != "frozen" {
-					testenv.Campaign(t)
-				}
 				c := &cluster{t: t, network: network.New()}
 				c.bootstrap(3)
 				c.position(c.members[0])
@@ -131,7 +127,7 @@ func (w *steadyWriter) run(duration time.Duration) {
 
 // write executes and records an operation, and returns the value that its key has afterwards.
 func (w *steadyWriter) write(o linear.Operation) (value string) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), testenv.ByTier(0, timeout, 5*time.Second))
+	ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 	defer cancel()
 	op := clientv3.OpPut(o.Key, o.Value, clientv3.WithPrevKV())
 	if o.Kind == linear.Swap {

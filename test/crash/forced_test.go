@@ -98,7 +98,7 @@ func TestForceNewCluster_KeepsData(t *testing.T) {
 // The dropped members still are a majority of the members they know, so they could be a second cluster. They do
 // not start while the other one runs. If they run already, the doctor says what to do.
 func TestForceNewCluster_DroppedMembersFormNoOtherOne(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, slices.Concat(clusterFlags, []string{"--election-timeout=4000"}))
 	last, dropped := c.members[0], c.members[1:]

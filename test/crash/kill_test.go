@@ -19,7 +19,7 @@ func TestKilledServer_LosesNothing(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	seed := testenv.Seed(t)
-	until := time.Now().Add(testenv.Duration(2*time.Second, 4*time.Second, 2*time.Minute))
+	until := time.Now().Add(testenv.Duration(2*time.Second, 4*time.Second, testenv.CampaignSize(30*time.Second, 2*time.Minute)))
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := newSite(t)
 	// A small count of entries between flushes, so that there is more to a

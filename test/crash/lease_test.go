@@ -142,7 +142,7 @@ func (c *cluster) keys(m *clusterMember) (keys []string) {
 // survives. Another one expires, not before its time, and all of its keys are
 // deleted at one revision.
 func TestLeases_SurviveLeaderChanges(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	ctx, stop := context.WithCancel(t.Context())
@@ -208,7 +208,7 @@ func TestLeases_SurviveLeaderChanges(t *testing.T) {
 
 // TestLeases_SurviveRestarts stops all members and starts them again.
 func TestLeases_SurviveRestarts(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	var long *clientv3.LeaseGrantResponse

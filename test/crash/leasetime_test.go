@@ -16,7 +16,7 @@ import (
 )
 
 func TestAbandonedLease_ExpiresWhileLeadersChange(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, []string{"--logger=zap"})
 	const ttl, term = 6, 3 * time.Second
@@ -44,7 +44,7 @@ func TestAbandonedLease_ExpiresWhileLeadersChange(t *testing.T) {
 
 // The only member stays leader while it is suspended, so no election restarts the timers.
 func TestLease_SurvivesASuspendedServer(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 1, []string{"--logger=zap"})
 	const ttl = 5
@@ -70,7 +70,7 @@ func TestLease_SurvivesASuspendedServer(t *testing.T) {
 
 // The client then has time to use another member. The error is not "no leader", on which Go's client gives up leases.
 func TestKeepAlive_EndsEarlyAtMemberThatIsCutOff(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	// Requests time out after 5 s and two election timeouts.
 	c := &cluster{t: t, network: network.New(), flags: clusterFlags}

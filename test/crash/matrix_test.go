@@ -42,17 +42,9 @@ func (c cell) String() string {
 	return strings.Join([]string{c.failure, c.scope, c.extra, c.flags}, "-")
 }
 
-func TestFailureMatrix_Sample(t *testing.T) {
-	testenv.Full(t)
-	runCells(t, []cell{
-		{"outdated", "all", "replica", "auto"},
-		{"reverted", "all", "replica", "static"},
-		{"outdated", "one", "witness", "auto"},
-	})
-}
-
 func TestFailureMatrix(t *testing.T) {
 	testenv.Campaign(t)
+	t.Parallel()
 	var cells []cell
 	for _, failure := range []string{"emptied", "cloned", "reverted", "outdated", "restored"} {
 		for _, scope := range []string{"one", "majority", "all"} {
@@ -61,11 +53,6 @@ func TestFailureMatrix(t *testing.T) {
 			}
 		}
 	}
-	runCells(t, cells)
-}
-
-func runCells(t *testing.T, cells []cell) {
-	t.Parallel()
 	for _, one := range cells {
 		t.Run(one.String(), func(t *testing.T) {
 			t.Parallel()

@@ -54,7 +54,7 @@ func (c *cluster) put(n, bytes int) {
 // with etcd's error, others succeed, and everything works again when the
 // majority is back.
 func TestQuorumLoss_IsTemporary(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	c.put(1, 10)
@@ -121,7 +121,7 @@ func TestQuorumLoss_IsTemporary(t *testing.T) {
 // TestRollingRestart_ServesClients restarts one member after the other. A
 // client that retries is served within a short time.
 func TestRollingRestart_ServesClients(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	ctx, stop := context.WithCancel(t.Context())

@@ -37,7 +37,7 @@ func preferring(t *testing.T, flags []string, prepare func(*clusterMember)) (*cl
 
 // TestMoveLeader_OutranksPriority moves leadership away by hand. Without that order it would be back after four seconds.
 func TestMoveLeader_OutranksPriority(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	move := func(t *testing.T, c *cluster, first *clusterMember) {
 		second := c.members[1]
@@ -75,8 +75,7 @@ func TestMoveLeader_OutranksPriority(t *testing.T) {
 // TestHangingDisk_MovesLeadershipOnce freezes the file system of the leader. Another member takes over, and leadership
 // does not return before the disk works. Meanwhile the member collects garbage and serves reads.
 func TestHangingDisk_MovesLeadershipOnce(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
+	testenv.Campaign(t)
 	disk := newDisk(t)
 	c, first := preferring(t, []string{"--enable-pprof"}, func(m *clusterMember) { m.dir = filepath.Join(disk, "data") })
 	term := c.status(first).RaftTerm

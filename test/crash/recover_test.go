@@ -15,7 +15,7 @@ import (
 // Two of three members are destroyed or far behind. All that was acknowledged is in the best
 // directory that is left, and a new cluster continues with it.
 func TestRecover_LosesNothing(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	var keys []string

@@ -108,8 +108,7 @@ func (o *ocean) carry(from int) {
 // direction. Two of a hundred packets are lost, and no member suspects its leader for that. "go test -regions=1h"
 // looks longer.
 func TestDistantRegions_KeepTheirLeader(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
+	testenv.Campaign(t)
 	l := newLAN(t)
 	far := &ocean{subnet: "198.19.0.", shores: map[int]*os.File{}, between: func(from, to int) distance {
 		return distance{time.Duration(from+to-2) * 30 * time.Millisecond, 0.02}

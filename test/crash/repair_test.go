@@ -117,7 +117,7 @@ func TestDamagedTable_IsRepairedFromAnotherMember(t *testing.T) {
 // The last writes are only in the logs of the damaged member and of one that is lost. So the repair
 // must keep the log, and must work without a quorum, from a member that is behind.
 func TestDamagedTable_RepairKeepsTheLog(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, repairFlags)
 	damaged, behind, lost := c.members[0], c.members[1], c.members[2]
@@ -147,7 +147,7 @@ func TestDamagedTable_RepairKeepsTheLog(t *testing.T) {
 }
 
 func TestDamagedTable_IsRepairedBesideAWitness(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
 	first, second := c.members[0], c.members[1]
@@ -198,7 +198,7 @@ func (p *process) awaitOpenTable(t *testing.T, s site) {
 }
 
 func TestLostDirectory_StopsWritesButNotSnapshots(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	remove := func(pattern string) func(*testing.T, site) {
 		return func(t *testing.T, s site) {
@@ -301,7 +301,7 @@ func TestLostDirectory_AllowsALoginForTheSnapshot(t *testing.T) {
 
 // Versions up to 0.4.0 store the history ID only in the table.
 func TestDamagedTable_IsRepairedWithoutAHistoryFile(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, repairFlags)
 	m := c.members[0]
@@ -335,7 +335,7 @@ func TestDamagedTable_IsRepairedWithoutAHistoryFile(t *testing.T) {
 
 // This damage is found only when the log is opened, after the member has registered its metrics.
 func TestOutdatedTable_IsRepaired(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	m := c.members[0]

@@ -190,7 +190,7 @@ func TestReplica_ServesEverythingWithoutAVote(t *testing.T) {
 
 // A replica that is cut off stops serving, also after a restart, because it does not learn of revoked rights.
 func TestReplica_StopsServingWhileCutOff(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := &cluster{t: t, network: network.New(), flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
 	c.bootstrap(1)

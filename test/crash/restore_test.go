@@ -73,7 +73,7 @@ func TestRestore_Killed(t *testing.T) {
 // A restore is killed at many of its changes to the disk, in turn. The next one begins again, unless the first one
 // was complete.
 func TestRestore_KilledAtEachStep(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
 		testenv.Missing(t, "strace cannot be run here: %v", err)

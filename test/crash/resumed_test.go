@@ -24,8 +24,7 @@ import (
 
 // A member that resumes after a freeze still trusts its leader. The test holds its traffic, so it cannot catch up.
 func TestResumedMember_HandsWritesBackUntilItHasCaughtUp(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
+	testenv.Campaign(t)
 	const electionTimeout = 3 * time.Second
 	c := &cluster{t: t, network: network.New(), flags: []string{"--election-timeout=3000"}}
 	c.bootstrap(3)

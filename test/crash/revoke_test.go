@@ -333,7 +333,7 @@ func TestRevocation_AppliesToMembersAndProxies(t *testing.T) {
 }
 
 func TestRotation_FailsNoRequest(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	hosts := trustCluster(t, "", "m1", "m2", "m3")
 	m1, m2, m3 := hosts[0], hosts[1], hosts[2]
 	m1.sh("kvorum cert client root --dir old")

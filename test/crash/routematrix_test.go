@@ -68,17 +68,13 @@ var routeFaults = map[string]func(c *routedCluster, leader *resident) (undo func
 }
 
 // TestRouteMatrix runs each workload by each route while a fault strikes. All routes share the cluster of a server and a
-// fault. No event may be missed, and no write executed twice. The full tier runs one fault, and does not check times.
+// fault. No event may be missed, and no write executed twice.
 func TestRouteMatrix(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
+	testenv.Campaign(t)
 	slog.SetLogLoggerLevel(slog.LevelWarn) // Register logs each change of health
 	for server, argv := range routeServers {
 		for fault, inject := range routeFaults {
 			t.Run(server+"/"+fault, func(t *testing.T) {
-				if server != "kvorum" || fault != "frozen" {
-					testenv.Campaign(t)
-				}
 				t.Parallel()
 				c := newRoutedCluster(t, argv(t))
 				c.startWorkloads()
@@ -89,7 +85,7 @@ func TestRouteMatrix(t *testing.T) {
 				}
 
 				undo := inject(c, c.members[0])
-				<-time.After(testenv.ByTier(0, 3*time.Second, recoveryGoal+2*time.Second))
+				<-time.After(recoveryGoal + 2*time.Second)
 				promised := slices.DeleteFunc(slices.Clone(all), func(m *meter) bool {
 					return server != "kvorum" || (m.route.onlyFirst && fault != "dropped")
 				})
@@ -101,7 +97,7 @@ func TestRouteMatrix(t *testing.T) {
 
 				c.logStalls()
 				for _, m := range promised {
-					if testenv.InCampaign() && m.longest > recoveryGoal {
+					if m.longest > recoveryGoal {
 						t.Errorf("%s stalled for %.1f s", m, m.longest.Seconds())
 					}
 				}

@@ -160,7 +160,7 @@ func TestScrub_RemovesASecretFromAllMembers(t *testing.T) {
 
 // Members are killed during scrubs, while clients write. Afterwards, repair and recovery work on the scrubbed files.
 func TestScrub_SurvivesKills(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
 	first, second := c.members[0], c.members[1]
@@ -176,7 +176,7 @@ func TestScrub_SurvivesKills(t *testing.T) {
 	}
 	const began = "scrubbing the files"
 
-	for round := range testenv.ByTier(1, 3, 100) {
+	for round := range testenv.CampaignSize(6, 100) {
 		secret, victim := newSecret(), all[round%len(all)]
 		must(t, insist(t, func() error { _, err := c.c.Put(ctx, "secret", secret); return err }))
 		for _, m := range all {

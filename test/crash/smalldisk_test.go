@@ -144,14 +144,14 @@ var compactionAdvice = regexp.MustCompile(`kvorum (compaction \d+)`)
 
 // TestSmallDisk_AdviceEndsTheAlarm fills the disks, follows the advice of the doctor, and writes again.
 func TestSmallDisk_AdviceEndsTheAlarm(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
-	for _, size := range testenv.ByTier([]int{300}, []int{300}, []int{300, 3072}) {
+	for _, size := range testenv.CampaignSize([]int{300}, []int{300, 3072}) {
 		for _, disks := range [][]int{{size}, {size, size, size}} {
 			t.Run(fmt.Sprintf("%dMiB/%d", size, len(disks)), func(t *testing.T) {
 				c := newDiskCluster(t, disks)
 				first := c.members[0]
-				for round := range testenv.ByTier(1, 1, 10) {
+				for round := range testenv.CampaignSize(2, 10) {
 					var advice []string
 					for advice == nil { // The members may free enough space to end the first alarm themselves.
 						c.fill()
@@ -182,7 +182,7 @@ func TestSmallDisk_AdviceEndsTheAlarm(t *testing.T) {
 
 // Without the autopilot, nothing stops the writes in time.
 func TestSmallDisk_FilledMemberStartsAgain(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newDiskCluster(t, []int{160}, "--autopilot=false")
 	m := c.members[0]
@@ -198,7 +198,7 @@ func TestSmallDisk_FilledMemberStartsAgain(t *testing.T) {
 }
 
 func TestSmallDisk_MinorityWaitsForSpace(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newDiskCluster(t, []int{500, 500, 40}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
 	large, small := c.members[0], c.members[2]
@@ -232,7 +232,7 @@ func TestSmallDisk_MinorityWaitsForSpace(t *testing.T) {
 }
 
 func TestSmallDisk_FollowerCatchesUpWithTwoCopies(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	const dataMiB = 48
 	c := newDiskCluster(t, []int{500, 500, 500}, "--snapshot-count=10", "--snapshot-catchup-entries=10")

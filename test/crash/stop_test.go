@@ -42,7 +42,7 @@ func (m *clusterMember) hurried() bool {
 // and busy, leader and follower, beside a member that does not respond, and all
 // together. BenchmarkEnd measures how long that takes.
 func TestStop_IsFast(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.bootstrap(3)

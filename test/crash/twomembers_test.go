@@ -102,7 +102,7 @@ func TestTwoMembers_DeadOneIsRemovedWhenItReturns(t *testing.T) {
 }
 
 func TestRemove_KeepsQuorum(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	first, second := c.newMember(), c.newMember()

@@ -70,7 +70,7 @@ func wantLine(t *testing.T, poll *bufio.Reader, parts ...string) {
 // TestV2_SurvivesLeaderChanges follows long polls at a member that dies, at one
 // that stays while a leader is elected, and while there is no quorum.
 func TestV2_SurvivesLeaderChanges(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	lead := c.leader()

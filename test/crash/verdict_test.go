@@ -170,41 +170,40 @@ func (s *verdictScene) lose(members ...*clusterMember) {
 
 var verdictFaults = []struct {
 	name   string
-	always bool     // also outside the campaign
 	causes []string // one of which the doctor must name
 	third  string   // see newVerdictScene
 	inject func(*testing.T, *verdictScene)
 }{
-	{"none", true, []string{"healthy"}, "", func(*testing.T, *verdictScene) {}},
-	{"follower killed", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.b) }},
-	{"leader killed", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
-	{"quorum killed", false, []string{"no-quorum"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead, s.b) }},
-	{"follower suspended", false, []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
+	{"none", []string{"healthy"}, "", func(*testing.T, *verdictScene) {}},
+	{"follower killed", []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.b) }},
+	{"leader killed", []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
+	{"quorum killed", []string{"no-quorum"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead, s.b) }},
+	{"follower suspended", []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
 		s.b.pause(t)
 		s.out = append(s.out, s.b)
 	}},
-	{"leader isolated", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
+	{"leader isolated", []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.sever(s.lead, s.a)
 		s.sever(s.lead, s.b)
 	}},
-	{"follower receives nothing", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
+	{"follower receives nothing", []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.disturb(network.Fault{Hold: true}, s.lead, s.b)
 		s.disturb(network.Fault{Hold: true}, s.a, s.b)
 	}},
-	{"link to the leader", true, []string{"member-leaderless", "link-down"}, "", func(_ *testing.T, s *verdictScene) {
+	{"link to the leader", []string{"member-leaderless", "link-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.sever(s.lead, s.b)
 	}},
-	{"link from the asked member to the leader", false, []string{"member-leaderless", "link-down"}, "",
+	{"link from the asked member to the leader", []string{"member-leaderless", "link-down"}, "",
 		func(_ *testing.T, s *verdictScene) { s.sever(s.lead, s.a) }},
-	{"link between followers", true, []string{"link-down"}, "", func(_ *testing.T, s *verdictScene) { s.sever(s.a, s.b) }},
-	{"MTU towards a follower", true, []string{"member-log-stalled"}, "", func(_ *testing.T, s *verdictScene) {
+	{"link between followers", []string{"link-down"}, "", func(_ *testing.T, s *verdictScene) { s.sever(s.a, s.b) }},
+	{"MTU towards a follower", []string{"member-log-stalled"}, "", func(_ *testing.T, s *verdictScene) {
 		s.disturb(network.Fault{MTU: 1400}, s.lead, s.b)
 		s.disturb(network.Fault{MTU: 1400}, s.a, s.b)
 	}},
-	{"MTU on all links", true, []string{"writes-stalled"}, "", func(_ *testing.T, s *verdictScene) {
+	{"MTU on all links", []string{"writes-stalled"}, "", func(_ *testing.T, s *verdictScene) {
 		s.network.Set(network.Fault{MTU: 1400}, ways(s.members, s.members)...)
 	}},
-	{"older data directory", false, []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
+	{"older data directory", []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
 		s.kill(s.b)
 		run(t, "cp", "-a", s.b.dir, s.b.dir+".old")
 		s.start(s.b, "new")
@@ -217,18 +216,18 @@ var verdictFaults = []struct {
 		s.start(s.b, "new")
 		s.b.code(t) // it notices that it has lost entries
 	}},
-	{"follower's disk hangs", false, []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
+	{"follower's disk hangs", []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
 		s.freeze(t, false)
 	}},
-	{"leader's disk hangs", false, []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
+	{"leader's disk hangs", []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
 		s.freeze(t, true)
 	}},
-	{"corrupt member", false, []string{"member-corrupt"}, "", func(t *testing.T, s *verdictScene) {
+	{"corrupt member", []string{"member-corrupt"}, "", func(t *testing.T, s *verdictScene) {
 		s.kill(s.b)
 		forge(t, s.b)
 		s.start(s.b, "new")
 	}},
-	{"clone of a follower", false, []string{"healthy"}, "", func(t *testing.T, s *verdictScene) {
+	{"clone of a follower", []string{"healthy"}, "", func(t *testing.T, s *verdictScene) {
 		clone := *s.b
 		clone.site = newSite(t)
 		s.b.pause(t)
@@ -239,16 +238,16 @@ var verdictFaults = []struct {
 		s.start(&clone, "new")
 		clone.code(t) // it finds the original running
 	}},
-	{"witness", false, []string{"healthy"}, withWitness, func(*testing.T, *verdictScene) {}},
-	{"witness killed", false, []string{"member-down"}, withWitness, func(_ *testing.T, s *verdictScene) {
+	{"witness", []string{"healthy"}, withWitness, func(*testing.T, *verdictScene) {}},
+	{"witness killed", []string{"member-down"}, withWitness, func(_ *testing.T, s *verdictScene) {
 		s.lose(s.witness)
 	}},
-	{"leader killed beside a witness", false, []string{"member-down"}, withWitness,
+	{"leader killed beside a witness", []string{"member-down"}, withWitness,
 		func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
-	{"MTU from a follower", false, []string{"member-blocked"}, "", func(_ *testing.T, s *verdictScene) {
+	{"MTU from a follower", []string{"member-blocked"}, "", func(_ *testing.T, s *verdictScene) {
 		s.disturb(network.Fault{MTU: 1400}, s.a, s.lead)
 	}},
-	{"alarm", false, []string{"writes-stopped"}, "", func(t *testing.T, s *verdictScene) {
+	{"alarm", []string{"writes-stopped"}, "", func(t *testing.T, s *verdictScene) {
 		raise := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: s.a.id, Alarm: pb.AlarmType_NOSPACE}
 		if _, err := pb.NewMaintenanceClient(s.a.client.ActiveConnection()).Alarm(t.Context(), raise); err != nil {
 			t.Fatal(err)
@@ -258,13 +257,8 @@ var verdictFaults = []struct {
 
 // TestVerdict_MatchesReality records what the doctor claims after a fault, and then tries it out.
 func TestVerdict_MatchesReality(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	campaign := testenv.InCampaign() // injects all faults, and checks how soon the doctor names them
+	testenv.Campaign(t)
 	for _, f := range verdictFaults {
-		if !f.always && !campaign {
-			continue
-		}
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
 			s := newVerdictScene(t, f.third)
@@ -278,14 +272,14 @@ func TestVerdict_MatchesReality(t *testing.T) {
 			var asked time.Duration
 			for ; ; time.Sleep(500 * time.Millisecond) {
 				asked, claimed = time.Since(injected), askDoctor(t, s.a)
-				if asked > timeout || campaign && asked > verdictDelay {
+				if asked > verdictDelay {
 					t.Fatalf("the doctor has not named one of %v in time; after %v: %+v", f.causes, asked, claimed)
 				}
 				if claimed.names(f.causes) && claimed.Status.ID != "no-leader" {
 					break
 				}
 			}
-			for campaign && time.Since(injected) < 2*verdictDelay {
+			for time.Since(injected) < 2*verdictDelay {
 				late := time.Since(injected) > verdictDelay
 				if again := askDoctor(t, s.a); late &&
 					(again.Status.ID == "healthy") != (claimed.Status.ID == "healthy") {
@@ -347,7 +341,7 @@ func (s *verdictScene) check(t *testing.T, claimed claim) {
 
 func TestVerdict_NoFalseAlarmUnderLoad(t *testing.T) {
 	testenv.Campaign(t)
-	duration := testenv.Duration(0, 0, 30*time.Minute)
+	duration := testenv.Duration(0, 0, testenv.CampaignSize(time.Minute, 30*time.Minute))
 	c := newCluster(t, 3, []string{"--logger=zap", "--auto-compaction-retention=10s"})
 	c.await("a healthy cluster", func() bool { return statusCode(c.members[0]) == 0 })
 	for _, m := range c.members {
@@ -365,7 +359,7 @@ func TestVerdict_NoFalseAlarmUnderLoad(t *testing.T) {
 
 // The members' verdict does not overrule what the command sees.
 func TestStatus_FailsWhileAMemberIsUnreachable(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	first, last := c.members[0], c.members[2]

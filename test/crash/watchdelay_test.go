@@ -19,12 +19,11 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	connections "github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // TestFailover_DelaysChangesBriefly changes a key 20 times a second while one of three members fails. A delay counts from
-// the start of the put, so it includes an election. Only the campaign tier limits it, because the others share the machine.
+// the start of the put, so it includes an election.
 func TestFailover_DelaysChangesBriefly(t *testing.T) {
 	eachMemberFailure(t, func(t *testing.T, c *cluster, victim *clusterMember, fail func() func()) {
 		var running sync.WaitGroup
@@ -36,7 +35,7 @@ func TestFailover_DelaysChangesBriefly(t *testing.T) {
 
 		// HTTP clients begin with the victim. The others choose at random, so there are several of each.
 		endpoints := []string{victim.addr, c.others(victim)[0].addr, c.others(victim)[1].addr}
-		for range testenv.ByTier(0, 2, 6) {
+		for range 6 {
 			own, err := clusterclient.New(clusterclient.Config{Endpoints: endpoints})
 			if err != nil {
 				t.Fatal(err)
@@ -56,14 +55,14 @@ func TestFailover_DelaysChangesBriefly(t *testing.T) {
 
 		undo := fail()
 		defer undo()
-		for began := time.Now(); time.Since(began) < testenv.ByTier(0, time.Second, 10*time.Second); {
+		for began := time.Now(); time.Since(began) < 10*time.Second; {
 			changes.put()
 			pause.For(ctx, 50*time.Millisecond)
 		}
 		wait.For(t, "the last value", changes.delivered)
 		for _, kind := range slices.Sorted(maps.Keys(changes.delays)) {
 			t.Logf("%s: %.1f s", kind, changes.delays[kind].Seconds())
-			if limit := testenv.ByTier(0, timeout, 3*time.Second); changes.delays[kind] >= limit {
+			if limit := 3 * time.Second; changes.delays[kind] >= limit {
 				t.Errorf("%s: the delay exceeds %v", kind, limit)
 			}
 		}

@@ -136,7 +136,7 @@ func TestWitness_AnyOneIsKilled(t *testing.T) {
 	for i := range 4 {
 		w.start(ctx, fmt.Sprint(i), c.c)
 	}
-	for range testenv.ByTier(1, 4, 100) {
+	for range testenv.ByTier(1, 4, testenv.CampaignSize(20, 100)) {
 		victim := slices.Concat(c.members, []*clusterMember{witness})[rng.IntN(3)]
 		w.measure(c.roleOf(victim)+" was killed", func() { c.kill(victim) })
 		if victim == witness {
@@ -153,7 +153,7 @@ func TestWitness_AnyOneIsKilled(t *testing.T) {
 
 // Any one of three machines can lose its network, with the default timeouts.
 func TestWitness_AnyOneIsCutOff(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
@@ -180,7 +180,7 @@ func TestWitness_AnyOneIsCutOff(t *testing.T) {
 		w.start(ctx, fmt.Sprint(i, "b"), m.client)
 	}
 
-	for range testenv.ByTier(1, 3, 100) {
+	for range testenv.CampaignSize(10, 100) {
 		i := rand.IntN(3)
 		victim := machines[i]
 		w.measure(c.roleOf(slices.Concat(c.members, []*clusterMember{third})[i])+" was cut off", func() { victim.plug(false) })
@@ -202,7 +202,7 @@ func TestWitness_AnyOneIsCutOff(t *testing.T) {
 
 // A member returns when the other one has failed. The witness has what was written in the meantime, and hands it over.
 func TestWitness_HandsOver(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
 	away := c.others(c.leader())[0]

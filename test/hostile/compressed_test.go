@@ -73,13 +73,10 @@ func TestZeros_AreValidGzip(t *testing.T) {
 // TestGRPC_Compressed sends small messages that decompress to large ones: one
 // far above the limit, and many just below it.
 func TestGRPC_Compressed(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	large, small := zeros(t, 1200), zeros(t, 1)
 	for _, method := range []string{watchMethod, keepAliveMethod, putMethod} {
 		t.Run(method, func(t *testing.T) {
-			if method != keepAliveMethod {
-				testenv.Campaign(t)
-			}
 			v := start(t, options{})
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()

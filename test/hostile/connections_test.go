@@ -33,7 +33,7 @@ import (
 // TestConnections_Idle opens more connections than a member may have files
 // while the member needs new files for its data.
 func TestConnections_Idle(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	const files = 400
 	script := filepath.Join(t.TempDir(), "kvorum")
 	text := fmt.Sprintf("#!/bin/sh\nulimit -n %d\nexec %s server \"$@\"\n", files, process.Binary(t))
@@ -82,7 +82,7 @@ func TestConnections_Idle(t *testing.T) {
 // TestTLS_SilentHandshakes starts thousands of handshakes from two addresses,
 // and measures a handshake from a third one.
 func TestTLS_SilentHandshakes(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	ca := authority.New(t, "clients")
 	cert, key := ca.Issue("server").Files(t)
 	v := start(t, options{cert: cert, key: key})
@@ -111,7 +111,7 @@ func TestTLS_SilentHandshakes(t *testing.T) {
 		worst = max(worst, time.Since(began))
 	}
 	t.Logf("the longest of 20 handshakes took %v", worst)
-	if worst > min(delayMax(), 4*time.Second) { // the silent ones are cut off after 10 s
+	if worst > strictDelayMax { // the silent ones are cut off after 10 s
 		t.Errorf("the handshake of another client took %v", worst)
 	}
 	v.survives()
@@ -120,7 +120,7 @@ func TestTLS_SilentHandshakes(t *testing.T) {
 // TestPeerPort_ClientCertificate connects to the peer port with a client
 // certificate of the same authority.
 func TestPeerPort_ClientCertificate(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	ca := authority.New(t, "cluster")
 	cert, key := ca.Issue("member").Files(t)
 	addr := port.Free(t)
@@ -174,6 +174,7 @@ func TestPeerPort_ClientCertificate(t *testing.T) {
 // TestStart_RefusesUnsafeSettings requires client certificates without naming
 // an authority.
 func TestStart_RefusesUnsafeSettings(t *testing.T) {
+	testenv.Campaign(t)
 	ca := authority.New(t, "clients")
 	cert, key := ca.Issue("server").Files(t)
 	binary := process.Binary(t) // may have to be built first
@@ -195,6 +196,7 @@ func TestStart_RefusesUnsafeSettings(t *testing.T) {
 // TestLog_IsPrivateAndEscaped checks the permissions of the write-ahead log in
 // an existing directory, and control characters in the log of the server.
 func TestLog_IsPrivateAndEscaped(t *testing.T) {
+	testenv.Campaign(t)
 	dir := filepath.Join(t.TempDir(), "wal")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -231,7 +233,7 @@ func TestLog_IsPrivateAndEscaped(t *testing.T) {
 // TestProxy_KeepsNamespacesApart revokes a lease with keys of another
 // namespace.
 func TestProxy_KeepsNamespacesApart(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	lease, err := v.client.c.Grant(t.Context(), 3600)
 	if err != nil {

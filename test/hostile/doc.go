@@ -8,6 +8,6 @@
 //   - the servers' memory has not grown beyond a bound,
 //   - all data is there, also after the processes were killed and started again.
 //
-// The campaign tier also runs the long attacks, and judges latency strictly. The test flag -server attacks
+// The limits of latency need an idle machine, so the attacks run only in the campaign tier. The test flag -server attacks
 // another build.
 package hostile

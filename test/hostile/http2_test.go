@@ -89,7 +89,7 @@ const (
 
 // TestHTTP2_Settings changes the window of many idle streams again and again.
 func TestHTTP2_Settings(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	c := dialHTTP2(t, v.servers[0])
 	c.drain()
@@ -140,7 +140,7 @@ func TestHTTP2_IdleStreams(t *testing.T) {
 
 // TestHTTP2_Resets requests all keys and cancels at once.
 func TestHTTP2_Resets(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	v.fill(20_000)
 	v.mark()

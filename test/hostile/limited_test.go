@@ -77,7 +77,6 @@ exec unshare -rm sh -c 'mount --bind "$0" /proc/meminfo && exec "$@"' "$0.meminf
 }
 
 func startLimited(t *testing.T) *limited {
-	testenv.Campaign(t)
 	binary, address := limitedBinary(t), port.Free(t)
 	s := process.Start(t, process.Options{Binary: binary, Flags: []string{"--enable-v2=true"}})
 	proxy := launch.Start(t, exec.Command(binary, "proxy", "--endpoints="+s.ClientAddr, "--listen-addr="+address))
@@ -302,8 +301,8 @@ func (l *limited) revoke(id int64) func() error {
 
 // Control characters take six times their size in JSON. The sizes lie just below and far above the limits.
 func TestLimited_LargeValues(t *testing.T) {
-	testenv.Full(t)
-	for _, keys := range []int{16, 22, 66, 88, 300} {
+	testenv.Campaign(t)
+	for _, keys := range testenv.Sample(t, 1, []int{16, 22, 66, 88, 300}) {
 		t.Run(fmt.Sprint(keys, "MB"), func(t *testing.T) {
 			l := startLimited(t)
 			_, err := l.fill(keys, "/a/%03d", bytes.Repeat([]byte{1}, 1e6), 0)
@@ -326,7 +325,7 @@ func TestLimited_LargeValues(t *testing.T) {
 
 // Version 0.2.0 deletes these keys within the same memory.
 func TestLimited_ManyKeysAreDeleted(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	const keys = 600_000
 	l := startLimited(t)
 	if _, err := l.fill(keys, "/a/%07d", []byte("value"), 0); err != nil {
@@ -340,10 +339,11 @@ func TestLimited_ManyKeysAreDeleted(t *testing.T) {
 }
 
 func TestLimited_LargestLease(t *testing.T) {
-	testenv.Full(t)
-	for name, format := range map[string]string{"short keys": "/a/%07d", "long keys": "/a/%0100000d"} {
+	testenv.Campaign(t)
+	formats := map[string]string{"short keys": "/a/%07d", "long keys": "/a/%0100000d"}
+	for _, name := range testenv.Sample(t, 1, []string{"short keys", "long keys"}) {
 		t.Run(name, func(t *testing.T) {
-			l := startLimited(t)
+			l, format := startLimited(t), formats[name]
 			lease := l.grant(3600)
 			keys, err := l.fill(1e6, format, []byte("value"), lease)
 			if err == nil || !strings.Contains(err.Error(), fault.LeaseTooLarge.Text) {
@@ -362,7 +362,7 @@ func TestLimited_LargestLease(t *testing.T) {
 }
 
 func TestLimited_LeasesExpireTogether(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	l := startLimited(t)
 	const leases, keys, seconds = 8, 100_000, 60
 	var ids []int64

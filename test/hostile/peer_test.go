@@ -155,7 +155,7 @@ func memberChange(context []byte) []byte {
 // TestPeerPort_ForgedMessages sends each message to a single member as an
 // unknown member, and to the leader of three as one of the others.
 func TestPeerPort_ForgedMessages(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	for _, one := range []struct {
 		name    string
 		members int
@@ -165,14 +165,11 @@ func TestPeerPort_ForgedMessages(t *testing.T) {
 		{"member", 3, (*target).asMember},
 	} {
 		t.Run(one.name, func(t *testing.T) {
-			if one.members > 1 {
-				testenv.Campaign(t)
-			}
 			var v *target
 			for _, attack := range forgedMessages {
 				if v == nil {
 					v = start(t, options{members: one.members, flags: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
-					v.delayMax = usualDelayMax // in clear text, a forged connection can replace the real one for a moment
+					v.delayMax = lenientDelayMax // in clear text, a forged connection can replace the real one for a moment
 				}
 				if !v.survivesAttack(t, attack.name, func() {
 					at := v.leader()
@@ -219,7 +216,7 @@ func (v *target) survivesAttack(t *testing.T, name string, attack func()) bool {
 
 // TestPeerPort_ForgedSnapshot sends a snapshot of random bytes as the leader.
 func TestPeerPort_ForgedSnapshot(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	p := connectAs(t, v.servers[0], v.asUnknownMember(v.servers[0], channelSnapshot))
 	if p != nil {
@@ -252,7 +249,7 @@ func TestPeerPort_ForgedSnapshot(t *testing.T) {
 // TestRemoval_NeedsConfirmation adds a member whose address reports to every
 // caller that it was removed.
 func TestRemoval_NeedsConfirmation(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprint(members, " members"), func(t *testing.T) {
 			v := start(t, options{members: members, flags: []string{"--strict-reconfig-check=false"}})
@@ -300,7 +297,7 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 func TestPeerPort_ForgedIncarnationDoesNotLockMembersOut(t *testing.T) {
 	testenv.Campaign(t)
 	v := start(t, options{members: 3, flags: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
-	v.delayMax = usualDelayMax // the members reconnect after a while
+	v.delayMax = lenientDelayMax // the members reconnect after a while
 	for _, at := range v.servers {
 		for _, as := range v.servers {
 			for channel := byte(channelUrgent); channel <= channelSnapshot && as != at; channel++ {

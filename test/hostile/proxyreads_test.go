@@ -21,12 +21,11 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// Concurrent large ranges arrive intact through a proxy. In a campaign, there are 16 of 100 MB each, and the proxy must
+// Concurrent large ranges arrive intact through a proxy. There are 16 of 100 MB each, and the proxy must
 // need no more memory for them than the member.
 func TestLargeRanges_TakeNoMoreMemoryInAProxy(t *testing.T) {
-	testenv.Full(t)
-	campaign := testenv.ByTier(false, false, true)
-	keys, readers := testenv.ByTier(20, 20, 100), testenv.ByTier(2, 8, 16)
+	testenv.Campaign(t)
+	const keys, readers = 100, 16
 	value := func(i int) []byte { return bytes.Repeat([]byte{byte(i), 1, 2, 3, 4}, 200_000) }
 	member := process.Start(t, process.Options{})
 	direct := pb.NewKVClient(member.Dial(t))
@@ -76,7 +75,7 @@ func TestLargeRanges_TakeNoMoreMemoryInAProxy(t *testing.T) {
 	ofMember := memory(t, member, "VmHWM")
 	plain, namespaced := throughProxy("", "/a"), throughProxy("/a", "")
 	t.Logf("peak memory: member %d MiB, proxy %d MiB, proxy with a namespace %d MiB", ofMember>>20, plain>>20, namespaced>>20)
-	if campaign && max(plain, namespaced) > ofMember {
+	if max(plain, namespaced) > ofMember {
 		t.Error("the proxy needs more memory than the member")
 	}
 }

@@ -57,8 +57,8 @@ var meanActions = []struct {
 // TestRandomClient compares the latency of the well-behaved client with and
 // without random clients.
 func TestRandomClient(t *testing.T) {
-	testenv.Full(t)
-	seed, duration := testenv.Seed(t), testenv.Duration(0, 4*time.Second, time.Minute)
+	testenv.Campaign(t)
+	seed, duration := testenv.Seed(t), testenv.Duration(0, 0, testenv.CampaignSize(10*time.Second, time.Minute))
 	cert, key := authority.New(t, "clients").Issue("server").Files(t)
 	v := start(t, options{cert: cert, key: key, flags: []string{"--enable-v2=true"}})
 	v.during(duration / 4)

@@ -63,7 +63,7 @@ func try(t *testing.T, name string, ask func(context.Context) error) {
 
 // TestTxn_Cost sends single transactions that read all keys many times.
 func TestTxn_Cost(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	compares := make([]*pb.Compare, 128)
 	for i := range compares {
 		compares[i] = &pb.Compare{
@@ -111,7 +111,7 @@ func TestTxn_Cost(t *testing.T) {
 
 // TestTxn_Depth nests transactions as deeply as the request size allows.
 func TestTxn_Depth(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	// Encoded from the inside out: each level is a field of the one around it.
 	b := []byte{}
@@ -141,7 +141,7 @@ func (rawCodec) Name() string                    { return "proto" }
 // TestKeys_Collide puts keys with equal XXH64 hashes, and compares the time
 // with that of other keys.
 func TestKeys_Collide(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	const n = 40_000
 	store := func(keys [][]byte) time.Duration {
@@ -200,7 +200,7 @@ func collidingKey(n uint64) []byte {
 
 // TestReads_Expensive sorts and hashes all keys for many clients.
 func TestReads_Expensive(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	v.fill(50_000)
 	v.mark()
@@ -226,7 +226,7 @@ func TestReads_Expensive(t *testing.T) {
 // TestAlarm_InventedMember raises a CORRUPT alarm for a member that does not
 // exist.
 func TestAlarm_InventedMember(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	maintenance := pb.NewMaintenanceClient(v.servers[0].Dial(t))
 	for i := range uint64(1000) {

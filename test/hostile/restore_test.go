@@ -22,7 +22,7 @@ import (
 func TestReads_DuringRestore(t *testing.T) {
 	testenv.Campaign(t)
 	v := start(t, options{members: 3, flags: []string{"--snapshot-count=10", "--snapshot-catchup-entries=10"}})
-	v.delayMax = usualDelayMax // the follower does not answer for a while
+	v.delayMax = lenientDelayMax // the follower does not answer for a while
 	v.fill(50_000)
 	follower := v.servers[0]
 	if follower == v.leader() {

@@ -16,32 +16,19 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/cputime"
 )
 
-// thorough enables the strict limits of a campaign. Without it, the tests
-// share a small machine with all others, so the limits only distinguish delays
-// caused by an attack from others.
-var thorough = testenv.InCampaign()
-
 const (
 	// An attack may add memoryBytesMax. A busy server may also have
-	// garbageBytes of uncollected garbage. Without thorough, twice as much is
-	// allowed, because the collector runs late beside other tests.
+	// garbageBytes of uncollected garbage.
 	memoryBytesMax = 200 << 20
 	garbageBytes   = 160 << 20
 
-	usualDelayMax = 15 * time.Second
+	strictDelayMax  = time.Second      // for a request of the well-behaved client
+	lenientDelayMax = 15 * time.Second // for restarts, and for attacks that explain a longer delay
 )
-
-func delayMax() time.Duration {
-	if thorough {
-		return time.Second
-	}
-	return usualDelayMax
-}
 
 // heldBytesMax is the memory that gRPC clients may legitimately make a server
 // hold: see docs/reference/limits.md.
@@ -80,7 +67,7 @@ type options struct {
 // start runs a cluster and its well-behaved client.
 func start(t *testing.T, o options) *target {
 	t.Helper()
-	v := &target{t: t, memoryMax: memoryBytesMax, delayMax: delayMax(), servers: process.StartCluster(t, max(o.members, 1), process.Options{
+	v := &target{t: t, memoryMax: memoryBytesMax, delayMax: strictDelayMax, servers: process.StartCluster(t, max(o.members, 1), process.Options{
 		Flags: o.flags, Binary: o.binary, Cert: o.cert, Key: o.key,
 	})}
 	v.conns = map[*process.Server]*grpc.ClientConn{}
@@ -177,7 +164,7 @@ func (v *target) survives() {
 		}
 		grown := memory(v.t, s, "VmHWM") - v.before[i]
 		v.t.Logf("%s: memory grew by %d MiB", s.Name, grown>>20)
-		if most := v.memoryMax + garbageBytes; grown > most && thorough || grown > 2*most {
+		if grown > v.memoryMax+garbageBytes {
 			v.t.Errorf("%s: memory grew by %d MiB, from %d MiB", s.Name, grown>>20, v.before[i]>>20)
 		}
 	}
@@ -198,7 +185,7 @@ func (v *target) survives() {
 	process.RunAll(v.t, v.servers)
 	took := time.Since(began)
 	v.t.Logf("restarted in %v", took.Round(time.Millisecond))
-	if took > usualDelayMax {
+	if took > lenientDelayMax {
 		v.t.Errorf("the restart took %v", took)
 	}
 	v.client.check()

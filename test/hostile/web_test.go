@@ -24,6 +24,7 @@ func encode64(s string) string { return base64.StdEncoding.EncodeToString([]byte
 // TestWebPage_CannotWrite sends what a browser sends for a page of another
 // site.
 func TestWebPage_CannotWrite(t *testing.T) {
+	testenv.Campaign(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	addr := v.servers[0].ClientAddr
 	port := addr[strings.LastIndex(addr, ":"):]
@@ -87,7 +88,7 @@ func TestWebPage_CannotWrite(t *testing.T) {
 
 // TestV2_DeepPath writes keys below thousands of directories.
 func TestV2_DeepPath(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	for i := range 150 {
 		path := fmt.Sprintf("/v2/keys/%d%s", i, strings.Repeat("/a", 2000))
@@ -112,7 +113,7 @@ func TestV2_DeepPath(t *testing.T) {
 
 // TestHTTP_UnreadResponses requests much data and reads none.
 func TestHTTP_UnreadResponses(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	v.storeLarge()
 	all := `{"key":"` + encode64("large/") + `","range_end":"` + encode64("large0") + `"}`
@@ -189,6 +190,7 @@ func TestHTTP_SlowHeaders(t *testing.T) {
 
 // TestDebugVars_HidesPasswords reads the settings that the server publishes.
 func TestDebugVars_HidesPasswords(t *testing.T) {
+	testenv.Campaign(t)
 	const secret = "hunter2hunter2"
 	v := start(t, options{flags: []string{"--discovery-password=" + secret, "--discovery-user=operator:" + secret, "--enable-pprof=true"}})
 	for _, path := range []string{"/debug/vars", "/debug/pprof/cmdline"} {

@@ -45,12 +45,13 @@ var resources = []struct {
 const diskBytes = "bytes on disk"
 
 // TestChurn creates and discards everything that clients can, always under new names, at the members and the proxy.
+// Only a run of at least 45 minutes, as with -exhaustive, can show that their resources level off.
 func TestChurn(t *testing.T) {
 	testenv.Campaign(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("the deployment needs /proc")
 	}
-	duration := testenv.Duration(0, 0, time.Hour)
+	duration := testenv.Duration(0, 0, testenv.CampaignSize(time.Minute, time.Hour))
 	d := deploy(t, timing{token: time.Minute, lease: time.Minute})
 	for _, m := range d.members {
 		m.program = d.root.program

@@ -13,8 +13,9 @@
 // table routine. Both tables are in reference_test.go.
 //
 // TestYears has the same cluster, and applies the procedures that are needed only rarely: it replaces certificates, the CA
-// and all members, and restores the cluster to empty disks. It runs in the campaign tier.
+// and all members, and restores the cluster to empty disks.
 //
-// The full tier shortens the TTLs and runs each operation once. The campaign keeps the default TTLs, and repeats the
-// routine for an hour, or as long as the test flag -duration says.
+// These tests fail if one request takes too long, so they run only in the campaign tier. TestReference shortens the TTLs and
+// runs each operation once. With the test flag -exhaustive, it keeps the default TTLs, and repeats the routine for an hour,
+// or as long as -duration says.
 package reference

@@ -40,7 +40,7 @@ func (d *deployment) restartMembers() {
 	}
 }
 
-// restartMember also waits for the effects on leases if there is time for that, which is in the campaign.
+// restartMember also waits for the effects on leases in the long run with the default TTLs.
 func (d *deployment) restartMember(m *member) {
 	d.restart(&m.server)
 	d.awaitHealth()

@@ -75,12 +75,12 @@ var (
 )
 
 func TestReference(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("partitions need /proc")
 	}
-	duration := testenv.Duration(0, 0, time.Hour)
-	d := deploy(t, testenv.ByTier(shortTiming, shortTiming, defaultTiming))
+	duration := testenv.Duration(0, 0, testenv.CampaignSize(0, time.Hour))
+	d := deploy(t, testenv.CampaignSize(shortTiming, defaultTiming))
 	defer d.monitor.abort()
 	for _, team := range d.teams {
 		for _, f := range features {

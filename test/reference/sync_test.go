@@ -56,11 +56,7 @@ func (f *syncedFile) check(round int) {
 			f.t.Fatalf("the file lacked an instance in version %s", reload)
 		}
 	}
-
-	// The TTL of reports is fixed, and too short for a machine that runs other tests.
-	if f.team.timing.defaults {
-		f.checkReport()
-	}
+	f.checkReport()
 }
 
 // checkReport requires that the machine has not gone silent.
