@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/socket"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
+	"github.com/kvorum/kvorum/internal/transport/socket"
 )
 
 // latency is the shortest time that a write takes to arrive on virtual time.
