@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -252,11 +251,21 @@ func (o topOptions) write(out io.Writer, top apiclient.Top) {
 	for _, note := range top.Notes {
 		fmt.Fprintln(out, printer.Cell(note))
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	defer w.Flush()
+	p := printer.New(out)
+	defer p.Flush()
 	if o.by != "prefix" {
-		fmt.Fprintln(w, "\nUSER\tCALLS/s\tIN/s\tOUT/s\tWRITTEN/s\tACTIVE\tWAITING\tWATCHERS\tLEASES")
+		p.Linef("")
+		p.Columns(nil, clientRows(top))
 	}
+	if o.by != "user" {
+		p.Linef("")
+		p.Columns(nil, prefixRows(top))
+	}
+}
+
+// clientRows returns the table of users. Its header is the first row, which keeps the units in lower case.
+func clientRows(top apiclient.Top) [][]string {
+	rows := [][]string{{"USER", "CALLS/s", "IN/s", "OUT/s", "WRITTEN/s", "ACTIVE", "WAITING", "WATCHERS", "LEASES"}}
 	for _, c := range top.Clients {
 		name := cmp.Or(showClient(c.ClientName), "(others)")
 		if c.Address != "" {
@@ -265,17 +274,25 @@ func (o topOptions) write(out io.Writer, top apiclient.Top) {
 		if c.Suspended {
 			name += " (suspended)"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%d\t%d\n", name, showRate(c.Calls), showBytes(c.Received),
-			showBytes(c.Sent), showBytes(c.Written), c.Active, c.Waiting, c.Watchers, c.Leases)
+		rows = append(rows, []string{
+			name, showRate(c.Calls), showBytes(c.Received), showBytes(c.Sent), showBytes(c.Written),
+			fmt.Sprintf("%.2f", c.Active), fmt.Sprintf("%.2f", c.Waiting), fmt.Sprint(c.Watchers), fmt.Sprint(c.Leases),
+		})
 	}
-	if o.by != "user" {
-		fmt.Fprintln(w, "\nPREFIX\tCALLS/s\tIN/s\tOUT/s\tACTIVE\tWATCHERS\tLEASES\tKEYS\tSIZE\tHISTORY\tSENDER")
-	}
+	return rows
+}
+
+// prefixRows returns the table of prefixes, with its header as the first row.
+func prefixRows(top apiclient.Top) [][]string {
+	rows := [][]string{{"PREFIX", "CALLS/s", "IN/s", "OUT/s", "ACTIVE", "WATCHERS", "LEASES", "KEYS", "SIZE", "HISTORY", "SENDER"}}
 	for _, p := range top.Prefixes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\n", showPrefix(p.Name()),
-			showRate(p.Calls), showBytes(p.Received), showBytes(p.Sent), p.Active, p.Watchers, p.Leases, p.Keys,
-			showBytes(p.Bytes), showBytes(p.HistoryBytes), cmp.Or(showClient(p.Sender), "-"))
+		rows = append(rows, []string{
+			showPrefix(p.Name()), showRate(p.Calls), showBytes(p.Received), showBytes(p.Sent), fmt.Sprintf("%.2f", p.Active),
+			fmt.Sprint(p.Watchers), fmt.Sprint(p.Leases), fmt.Sprint(p.Keys), showBytes(p.Bytes), showBytes(p.HistoryBytes),
+			cmp.Or(showClient(p.Sender), "-"),
+		})
 	}
+	return rows
 }
 
 // showName returns a user or a prefix as text that cannot change a terminal or widen a table much.

@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -176,29 +175,43 @@ func (l list) print(p *printer.Printer) {
 	if len(l.Prefixes)+len(l.Users) == 0 {
 		p.Linef("No quotas")
 	}
-	w := tabwriter.NewWriter(p, 0, 0, 2, ' ', 0)
-	defer w.Flush()
 	if len(l.Prefixes) > 0 {
-		fmt.Fprintln(w, "PREFIX\tBYTES\tHISTORY\tMAX BYTES\tKEYS\tMAX KEYS"+l.titleCell("NAME"))
-	}
-	for _, q := range l.Prefixes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s%s\n", printer.Cell(q.Name()), humanize.IBytes(q.Bytes),
-			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count),
-			l.titleCell(printer.Cell(cmp.Or(keyspace.SubjectTitle(q.Name()), "-"))))
+		p.Columns(l.prefixTable())
 	}
 	if slices.ContainsFunc(l.Prefixes, l.fitsWithoutHistory) {
-		fmt.Fprintln(w, "\nThe history of a queue does not count towards its quota.\nIt does once the store is half full.")
+		p.Linef("\nThe history of a queue does not count towards its quota.\nIt does once the store is half full.")
 	}
 	if len(l.Users) > 0 {
 		if len(l.Prefixes) > 0 {
-			fmt.Fprintln(w)
+			p.Linef("")
 		}
-		fmt.Fprintln(w, "USER\tLEASES\tMAX LEASES\tMAX WATCHERS\tSUSPENDED")
+		p.Columns(l.userTable())
 	}
+}
+
+// prefixTable has a column of names only if a prefix belongs to a queue or service.
+func (l list) prefixTable() (header []string, rows [][]string) {
+	header = []string{"prefix", "bytes", "history", "max bytes", "keys", "max keys"}
+	if slices.ContainsFunc(l.Prefixes, func(q apiclient.PrefixQuota) bool { return keyspace.SubjectTitle(q.Name()) != "" }) {
+		header = append(header, "name")
+	}
+	for _, q := range l.Prefixes {
+		row := []string{
+			printer.Cell(q.Name()), humanize.IBytes(q.Bytes), humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes),
+			count(q.Keys), limit(q.KeysMax, count), printer.Cell(keyspace.SubjectTitle(q.Name())),
+		}
+		rows = append(rows, row[:len(header)])
+	}
+	return header, rows
+}
+
+func (l list) userTable() (header []string, rows [][]string) {
 	for _, q := range l.Users {
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%t\n", printer.Cell(q.User), q.Leases, limit(q.LeasesMax, count),
-			limit(q.WatchersMax, count), q.Suspended)
+		rows = append(rows, []string{
+			printer.Cell(q.User), fmt.Sprint(q.Leases), limit(q.LeasesMax, count), limit(q.WatchersMax, count), fmt.Sprint(q.Suspended),
+		})
 	}
+	return []string{"user", "leases", "max leases", "max watchers", "suspended"}, rows
 }
 
 // fitsWithoutHistory reports whether a prefix is within its quota only because its history does not count.

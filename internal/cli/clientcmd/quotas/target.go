@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 )
 
 // target holds the flags that say whose quota a command changes, instead of a prefix.
@@ -57,14 +56,4 @@ func (t target) requests(prefixes []string, warnings io.Writer) (path string, qu
 		queries = append(queries, url.Values{"prefix": {prefix}})
 	}
 	return "quotas/prefix", queries, err
-}
-
-// titleCell returns text as a further cell of the table of prefixes, if that contains a queue or a service.
-func (l list) titleCell(text string) string {
-	for _, q := range l.Prefixes {
-		if keyspace.SubjectTitle(q.Name()) != "" {
-			return "\t" + text
-		}
-	}
-	return ""
 }

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/cli"
@@ -83,11 +81,7 @@ func checkUsable(all []restore.Remains, done string) error {
 
 // printRemains prints a row for each directory.
 func printRemains(w io.Writer, all []restore.Remains) {
-	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	usable := slices.ContainsFunc(all, func(r restore.Remains) bool { return r.Err == nil })
-	if usable {
-		fmt.Fprintln(columns, "DIRECTORY\tMEMBER\tCLUSTER\tTERM\tLAST ENTRY\tCOMMITTED\tREVISION\tLAST WRITE")
-	}
+	var rows [][]string
 	for _, r := range all {
 		if r.Err != nil {
 			continue
@@ -96,13 +90,19 @@ func printRemains(w io.Writer, all []restore.Remains) {
 		if r.Revision > 0 {
 			revision = fmt.Sprint(r.Revision)
 		}
-		fmt.Fprintf(columns, "%s\t%s\t%x\t%d\t%d\t%d\t%s\t%s\n", printer.Escape(r.Dir), printer.Escape(r.Name), r.Cluster, r.Term, r.Index, r.Commit,
-			revision, r.Written.Local().Format(time.DateTime))
+		rows = append(rows, []string{
+			r.Dir, r.Name, fmt.Sprintf("%x", r.Cluster), fmt.Sprint(r.Term), fmt.Sprint(r.Index), fmt.Sprint(r.Commit),
+			revision, r.Written.Local().Format(time.DateTime),
+		})
 	}
-	columns.Flush()
+	p := printer.New(w)
+	defer p.Flush()
+	if len(rows) > 0 {
+		p.Columns([]string{"directory", "member", "cluster", "term", "last entry", "committed", "revision", "last write"}, rows)
+	}
 	for _, r := range all {
 		if r.Err != nil {
-			fmt.Fprintf(w, "%s cannot be used: %v\n", r.Dir, r.Err)
+			p.Linef("%s cannot be used: %v", r.Dir, r.Err)
 		}
 	}
 }
