@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"strconv"
-	"strings"
 )
 
 // jsonEntry is the JSON form of an Entry with a lease or a binary value.
@@ -53,45 +53,27 @@ func writeJSONKeys(out *bytes.Buffer, f Folder) error {
 
 func parseJSON(text []byte) (*node, error) {
 	text = blankComments(text)
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
+	// The reader reports duplicate names and invalid surrogates itself, in the same words as for the other formats.
+	d := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	r := jsonReader{lines: lineCounter{text: text}, budget: newBudget(text), Decoder: d}
 	n, err := r.value(0, 0)
-	switch {
+	switch syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err); {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, errJSONEnd
-	case errors.As(err, new(*json.SyntaxError)):
-		return nil, cmp.Or(describeJSONError(text), err)
+		return nil, errors.New("the document ends too early")
+	case isSyntax && trailingComma.Match(text[syntax.ByteOffset:]):
+		return nil, fmt.Errorf("%w: remove the comma after the last element", checkJSON(text))
+	case isSyntax:
+		return nil, cmp.Or(checkJSON(text), err) // a document and a value with the same error get the same message
 	case err != nil:
 		return nil, err
 	}
-	if rest := bytes.TrimLeft(text[d.InputOffset():], jsonSpace); len(rest) > 0 {
+	if rest := bytes.TrimLeft(text[d.InputOffset():], " \t\r\n"); len(rest) > 0 {
 		return nil, fmt.Errorf("line %d: unexpected data after the document", r.lines.at(len(text)-len(rest)))
 	}
 	return n, nil
 }
 
-const jsonSpace = " \t\r\n"
-
-var errJSONEnd = errors.New("the document ends too early")
-
-// describeJSONError returns the first syntax error of a document. It reads the document again, because the position at which a
-// json.Decoder stops depends on the version of Go.
-func describeJSONError(text []byte) error {
-	err := checkJSON(text)
-	syntax, ok := errors.AsType[*json.SyntaxError](err)
-	if !ok {
-		return err
-	}
-	if syntax.Error() == "unexpected end of JSON input" {
-		return errJSONEnd
-	}
-	at := max(0, syntax.Offset-1)
-	if bytes.IndexAny(text[at:], "}]") == 0 && bytes.HasSuffix(bytes.TrimRight(text[:at], jsonSpace), []byte(",")) {
-		return fmt.Errorf("%w: remove the comma after the last element", err)
-	}
-	return err
-}
+var trailingComma = regexp.MustCompile(`^,\s*[]}]`)
 
 // blankComments returns JSON in which // and /* */ comments, which .NET and many editors allow, are replaced by spaces.
 func blankComments(text []byte) []byte {
@@ -128,24 +110,26 @@ func blankComments(text []byte) []byte {
 type jsonReader struct {
 	lines  lineCounter
 	budget *budget // charged during parsing, so that an oversized document fails early
-	*json.Decoder
+	*jsontext.Decoder
 }
 
 func (r *jsonReader) line() int { return r.lines.at(int(r.InputOffset())) }
 
-// jsonReplacement matches U+FFFD as it can be typed in a string.
-var jsonReplacement = regexp.MustCompile(`(?i)\\ufffd|\x{fffd}`)
-
-// token returns the next token, and jsonSurrogate if the decoder has replaced an invalid escape in it with U+FFFD.
-func (r *jsonReader) token() (json.Token, ambiguity, error) {
-	start := r.InputOffset()
-	token, err := r.Token()
-	text, _ := token.(string)
-	if count := strings.Count(text, "\ufffd"); count > 0 &&
-		count > len(jsonReplacement.FindAll(r.lines.text[start:r.InputOffset()], -1)) {
-		return token, jsonSurrogate, err
+// token returns the next token. For a string, it also returns jsonSurrogate if an invalid escape was replaced with U+FFFD.
+func (r *jsonReader) token() (jsontext.Token, ambiguity, error) {
+	if r.PeekKind() != '"' {
+		token, err := r.ReadToken()
+		return token, unambiguous, err
 	}
-	return token, unambiguous, err
+	quoted, err := r.ReadValue()
+	if err != nil {
+		return jsontext.Token{}, unambiguous, err
+	}
+	text, err := jsontext.AppendUnquote(nil, quoted)
+	if err != nil {
+		return jsontext.String(string(text)), jsonSurrogate, nil
+	}
+	return jsontext.String(string(text)), unambiguous, nil
 }
 
 func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
@@ -157,41 +141,40 @@ func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 	if err := r.budget.spend(n, nodeBytes+nameBytes); err != nil {
 		return nil, err
 	}
-	switch token := token.(type) {
-	case nil:
+	switch token.Kind() {
+	case 'n':
 		return n, nil
-	case json.Delim:
-		if depth == depthMax {
-			return nil, n.tooDeep()
-		}
+	case '{':
 		n.kind = mapping
-		if token == '[' {
-			n.kind = list
-		}
-		for r.More() {
-			name, nameAmbiguity := strconv.Itoa(len(n.fields)), unambiguous
-			if n.kind == mapping {
-				var token json.Token
-				if token, nameAmbiguity, err = r.token(); err != nil {
-					return nil, err
-				}
-				name = token.(string)
-			}
-			v, err := r.value(nameBytes+len(name)+1, depth+1)
-			if err != nil {
+	case '[':
+		n.kind = list
+	default:
+		n.text = token.String()
+		return n, nil
+	}
+	if depth == depthMax {
+		return nil, n.tooDeep()
+	}
+	for r.PeekKind() != '}' && r.PeekKind() != ']' {
+		name, nameAmbiguity := strconv.Itoa(len(n.fields)), unambiguous
+		if n.kind == mapping {
+			if token, nameAmbiguity, err = r.token(); err != nil {
 				return nil, err
 			}
-			v.ambiguity = cmp.Or(v.ambiguity, nameAmbiguity)
-			n.fields = append(n.fields, field{name, v})
+			name = token.String()
 		}
-		if _, err := r.Token(); err != nil { // the closing delimiter
+		v, err := r.value(nameBytes+len(name)+1, depth+1)
+		if err != nil {
 			return nil, err
 		}
-		if n.kind == list {
-			return n, nil
-		}
-		return n, n.check()
+		v.ambiguity = cmp.Or(v.ambiguity, nameAmbiguity)
+		n.fields = append(n.fields, field{name, v})
 	}
-	n.text = fmt.Sprint(token)
-	return n, nil
+	if _, err := r.ReadToken(); err != nil { // the closing delimiter
+		return nil, err
+	}
+	if n.kind == list {
+		return n, nil
+	}
+	return n, n.check()
 }
