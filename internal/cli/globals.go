@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
 )
 
@@ -310,7 +311,7 @@ func (a *App) auth(cmd *cobra.Command) (*clientv3.AuthConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	password, a.markedPassword = strings.CutPrefix(password, tty.ByteOrderMark)
+	password, a.markedPassword = strings.CutPrefix(password, textfile.ByteOrderMark)
 	if password == "" {
 		return nil, &exit.Failure{
 			Code: exit.BadArgs,

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // resolveMark decides whether the byte order mark before a password from standard input is part of it. It is
@@ -22,7 +22,7 @@ func (a *App) resolveMark(cmd *cobra.Command, cfg *clientv3.Config) {
 	case err == nil:
 		s.Close()
 	case errors.Is(err, rpctypes.ErrAuthFailed):
-		a.password = tty.ByteOrderMark + a.password
+		a.password = textfile.ByteOrderMark + a.password
 		cfg.Password = a.password
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // VariablesFile is a file of environment variables that systemd reads for a server (EnvironmentFile=), such as
@@ -21,12 +23,10 @@ type VariablesFile struct {
 
 var variableStart = regexp.MustCompile(`^\s*(export\s+)?(ETCD|KVORUM)[A-Z0-9_-]*\s*[=:]`)
 
-const byteOrderMark = "\ufeff"
-
 // variableLine returns the first line with a variable for a server, or 0. Settings of a configuration file have
 // lower-case names.
 func variableLine(text []byte) int {
-	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+	text = textfile.Decode(text)
 	text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if variableStart.Match(line) {
@@ -54,7 +54,7 @@ func ParseVariables(path string, text []byte) (*VariablesFile, bool, error) {
 		note := func(format string, args ...any) {
 			f.notes = append(f.notes, Note{Level: slog.LevelWarn, Text: at + ": " + fmt.Sprintf(format, args...)})
 		}
-		if strings.HasPrefix(r.name, byteOrderMark+"#") {
+		if strings.HasPrefix(r.name, textfile.ByteOrderMark+"#") {
 			continue
 		}
 		if why := r.ignored(); why != nil {
@@ -210,7 +210,7 @@ var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 func (r *variableReader) ignored() error {
 	exported, isExport := strings.CutPrefix(r.name, "export ")
 	switch {
-	case strings.HasPrefix(r.name, byteOrderMark):
+	case strings.HasPrefix(r.name, textfile.ByteOrderMark):
 		return errors.New("the file begins with a byte order mark: save it as UTF-8 without one")
 	case !r.assigns:
 		return errors.New("expected NAME=value")

@@ -52,6 +52,9 @@ func TestParseVariables_RefusesOtherFiles(t *testing.T) {
 	if _, ok, err := ParseVariables("F", []byte("name: m1\n")); ok || err != nil {
 		t.Error(ok, err)
 	}
+	if _, _, err := ParseVariables("F", []byte("\xff\xfeE\x00T\x00C\x00D\x00=\x00")); err == nil || !strings.Contains(err.Error(), "not valid UTF-8") {
+		t.Errorf("a file in UTF-16: %v", err)
+	}
 	if _, _, err := ParseVariables("F", []byte("GOGC=1\nETCD_NAME=m\xfc1\n")); err == nil || !strings.HasPrefix(err.Error(), "F:2: ") {
 		t.Error(err)
 	}

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
@@ -77,13 +79,13 @@ func initialRootPassword(s *config.Server) (string, error) {
 // readRootPassword returns the only line of a file.
 func readRootPassword(name string) (string, error) {
 	const bytesMax = 72 // bcrypt's limit on the length of a password
-	text, err := os.ReadFile(name)
+	data, err := os.ReadFile(name)
 	if err != nil {
 		return "", err
 	}
-	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
-	if password == "" || len(password) > bytesMax || strings.ContainsAny(password, "\x00\r\n") ||
-		strings.ToValidUTF8(password, "") != password {
+	password := strings.TrimRight(string(textfile.Decode(data)), "\r\n")
+	damaged := !utf8.Valid(data) && strings.ContainsRune(password, utf8.RuneError)
+	if password == "" || len(password) > bytesMax || strings.ContainsAny(password, "\x00\r\n") || damaged {
 		return "", fmt.Errorf("%s must contain one line of 1 to %d bytes in UTF-8", name, bytesMax)
 	}
 	return password, nil

@@ -53,7 +53,8 @@ func TestInitialRootPassword_EnablesAuthAndKeepsAnExistingRoot(t *testing.T) {
 func TestReadRootPassword(t *testing.T) {
 	for text, want := range map[string]string{
 		"secret": "secret", "secret\n": "secret", "\ufeffsecret\r\n\r\n": "secret", " a b \n": " a b ",
-		"": "", "\n": "", "a\nb\n": "", "\xff\xfea\x00": "", strings.Repeat("x", 73): "",
+		"": "", "\n": "", "a\nb\n": "", "a\xff": "", strings.Repeat("x", 73): "",
+		"\xff\xfea\x00\r\x00\n\x00": "a", "\xff\xfea\x00\n": "", "a\x00b\x00": "",
 	} {
 		if got, err := readRootPassword(passwordFile(t, text)); got != want || (err != nil) != (want == "") {
 			t.Errorf("%q: got %q, %v, want %q", text, got, err, want)

@@ -11,6 +11,8 @@ import (
 func TestSharedCode_HasOneCopy(t *testing.T) {
 	owners := map[string]string{
 		"http.Transport{": "internal/system/resolve/transport.go",
+		"BOMOverride(":    "internal/system/textfile/textfile.go",
+		`"\ufeff")`:       "internal/system/textfile/textfile.go",
 		`desc = "`:        "internal/connect/kvstore/cancelreason.go",
 	}
 	for _, p := range packages(t) {

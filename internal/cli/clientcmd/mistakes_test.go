@@ -27,6 +27,7 @@ func TestMistakes(t *testing.T) {
 		{"move-leader m1", "", "Leadership transferred"},
 		{"move-leader m7", "", `no member has the ID or name "m7"`},
 		{"user add ann", "secret\n", "add --interactive=false"},
+		{"txn", "\xff\xfe\n\x00g\x00e\x00t\x00 \x00a\x00\n\x00\n\x00\n\x00", "SUCCESS"},
 		{"txn", "\ufeffver(\"a\") = \"0\"\n\nput a b\n\n\n", "SUCCESS"},
 		{"txn", "ver(\"a\") > \"0\"\n\nput a b\n\nget a\n", "SUCCESS"},
 		{"txn", "ver(\"a\") > \"0\"\n\nput a b\n\nget a", "The input ends in the failure requests"},

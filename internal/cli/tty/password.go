@@ -11,16 +11,14 @@ import (
 	"golang.org/x/term"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
-
-// ByteOrderMark begins the files of some editors.
-const ByteOrderMark = "\ufeff"
 
 // ReadPassword prompts for a password, which the terminal does not show. If standard
 // input is not a terminal, the password is its next line.
 func ReadPassword(cmd *cobra.Command, prompt string) (string, error) {
 	password, err := ReadMarkedPassword(cmd, prompt)
-	return strings.TrimPrefix(password, ByteOrderMark), err
+	return string(textfile.Decode([]byte(password))), err
 }
 
 // ReadMarkedPassword is ReadPassword, but keeps a byte order mark at the start of the line.

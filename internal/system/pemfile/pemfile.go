@@ -8,12 +8,12 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf16"
+
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // Clean returns the contents of a file as encoding/pem reads them. The error is about the blocks that are damaged, or
@@ -22,7 +22,7 @@ func Clean(data []byte) ([]byte, error) {
 	if block := fromDER(data); block != nil {
 		return pem.EncodeToMemory(block), nil
 	}
-	lines := bytes.Split(unifyLines(toUTF8(data)), []byte("\n"))
+	lines := bytes.Split(unifyLines(textfile.Decode(data)), []byte("\n"))
 	var text []byte
 	var damaged error
 	blocks := 0
@@ -70,24 +70,6 @@ func fromDER(data []byte) *pem.Block {
 		}
 	}
 	return nil
-}
-
-// toUTF8 removes a byte order mark, and converts the UTF-16 that it may announce.
-func toUTF8(data []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(data, []byte("\xff\xfe")):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte("\xfe\xff")):
-		order = binary.BigEndian
-	default:
-		return bytes.TrimPrefix(data, []byte("\ufeff"))
-	}
-	var units []uint16
-	for rest := data[2:]; len(rest) >= 2; rest = rest[2:] {
-		units = append(units, order.Uint16(rest))
-	}
-	return []byte(string(utf16.Decode(units)))
 }
 
 // unifyLines ends all lines with "\n", and removes the white space around them.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // newPassword reads the new password of a user: from a prompt, twice, or with
@@ -23,7 +23,7 @@ import (
 func newPassword(a *cli.App, cmd *cobra.Command, user string, interactive bool) (string, error) {
 	if !interactive {
 		password, err := tty.UntilInterrupted(cmd, func() (string, error) { return tty.ReadLine(cmd.InOrStdin()) })
-		password = strings.TrimPrefix(password, tty.ByteOrderMark)
+		password = string(textfile.Decode([]byte(password)))
 		if err == nil && password == "" && a.Called != cli.Etcdctl {
 			err = exit.BadArgsf("empty password")
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/internal/feature/services/registrar"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // agent is the registrar of one run of register.
@@ -61,7 +62,7 @@ func (f *registerFlags) readNote() string {
 	const tailBytes = 4 * services.TextBytesMax
 	_, _ = file.Seek(-tailBytes, io.SeekEnd) // fails for a shorter file, which is then read whole
 	tail, _ := io.ReadAll(io.LimitReader(file, tailBytes))
-	text := strings.TrimSpace(strings.TrimPrefix(string(tail), "\ufeff"))
+	text := strings.TrimSpace(string(textfile.Decode(tail)))
 	return services.Line(text[strings.LastIndexAny(text, "\r\n")+1:])
 }
 

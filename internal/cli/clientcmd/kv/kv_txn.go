@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // TxnCommand returns the command txn.
@@ -58,8 +59,12 @@ END`,
 					fmt.Fprintln(cmd.OutOrStdout(), text)
 				}
 			}
+			input := cmd.InOrStdin()
+			if tty.TerminalInput(cmd) == nil {
+				input = textfile.NewReader(input)
+			}
 			txn, err := tty.UntilInterrupted(cmd, func() (txnText, error) {
-				return readTxn(a, cmd.InOrStdin(), interactive || a.Called == cli.Etcdctl, prompt)
+				return readTxn(a, input, interactive || a.Called == cli.Etcdctl, prompt)
 			})
 			if err != nil {
 				return err
@@ -112,11 +117,6 @@ func readTxn(a *cli.App, r io.Reader, strict bool, prompt func(string)) (txnText
 	var txn txnText
 	lines := bufio.NewReader(r)
 	prompt("compares:")
-	if first, _ := lines.Peek(1); string(first) == tty.ByteOrderMark[:1] { // a line on a terminal may be shorter than the mark
-		if mark, _ := lines.Peek(len(tty.ByteOrderMark)); string(mark) == tty.ByteOrderMark {
-			lines.Discard(len(tty.ByteOrderMark))
-		}
-	}
 	err := readBlock(lines, "compares", false, func(line string) error {
 		cmp, err := parseCompare(a, line)
 		txn.compares = append(txn.compares, cmp)

@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/queue/worker"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // A line is a job in the input of enqueue --lines.
@@ -36,7 +37,7 @@ type lineReader struct {
 }
 
 func newLineReader(input io.Reader) *lineReader {
-	return &lineReader{input: bufio.NewReaderSize(input, queue.JobBytesMax+len("\uFEFF\r\n"))}
+	return &lineReader{input: bufio.NewReaderSize(input, queue.JobBytesMax+len(textfile.ByteOrderMark+"\r\n"))}
 }
 
 // next returns the lines that are not empty, and then perhaps an error, such as io.EOF. It waits for input only while it has no line,
@@ -48,11 +49,11 @@ func (r *lineReader) next() (lines []line, _ error) {
 		}
 		text, err := r.input.ReadSlice('\n')
 		r.number++
-		if r.number == 1 {
+		if r.number == 1 { // jobs are bytes, which are split as they arrive and never converted
 			if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 				return nil, exit.BadArgsf("the input is in UTF-16: convert it to UTF-8, for example with iconv")
 			}
-			text = bytes.TrimPrefix(text, []byte("\uFEFF"))
+			text = textfile.Decode(text)
 		}
 		text = bytes.TrimSuffix(bytes.TrimSuffix(text, []byte("\n")), []byte("\r"))
 		switch {

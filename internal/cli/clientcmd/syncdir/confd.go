@@ -1,6 +1,7 @@
 package syncdir
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -21,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/clientcmd/syncdir/render"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/system/durable"
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // A resource is the table "template" in one of confd's resource files.
@@ -138,8 +140,7 @@ func readTOML(name string, into any) (unknown []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	err = toml.NewDecoder(strings.NewReader(strings.TrimPrefix(string(text), "\ufeff"))).
-		DisallowUnknownFields().Decode(into)
+	err = toml.NewDecoder(bytes.NewReader(textfile.Decode(text))).DisallowUnknownFields().Decode(into)
 	if missing, ok := errors.AsType[*toml.StrictMissingError](err); ok {
 		for _, field := range missing.Errors {
 			unknown = append(unknown, strings.Join(field.Key(), "."))

@@ -7,9 +7,11 @@ import (
 	"path"
 	"regexp"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
-// Options control how a document is read. The zero value reads a single UTF-8 or UTF-16 document.
+// Options control how a document is read. The zero value reads a single document in UTF-8, or in UTF-16 with a byte order mark.
 type Options struct {
 	Encoding    string // character encoding, such as "gbk"; a byte order mark takes precedence
 	Document    int    // which document of a YAML or .properties file to read, counted from 1
@@ -43,16 +45,17 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	return d, err
 }
 
-func parse(text []byte, format Format, o Options, ambiguities *ambiguities) (Document, error) {
+func parse(data []byte, format Format, o Options, ambiguities *ambiguities) (Document, error) {
 	d := Document{Folder: Folder{Keys: map[string]Entry{}}}
 	if o.Document != 0 && !multiDocument.Has(format) {
 		return d, fmt.Errorf("only %s files have multiple documents, and the format is %s", multiDocument.Titles("and"), format)
 	}
-	text, wide, err := toUTF8(text, o.Encoding)
+	text, err := toUTF8(data, o.Encoding)
 	if err != nil {
 		return d, err
 	}
-	d.UTF16, d.History = wide, historyOf(text)
+	d.UTF16 = bytes.IndexByte(data, 0) >= 0 // toUTF8 rejects this byte in every other encoding
+	d.History = historyOf(text)
 	title := exportTitle.FindSubmatch(text)
 	if title != nil {
 		d.Origin = string(title[1])
@@ -106,11 +109,11 @@ func parse(text []byte, format Format, o Options, ambiguities *ambiguities) (Doc
 }
 
 // jsonStart matches the beginning of a JSON object or of an array of objects.
-var jsonStart = regexp.MustCompile(`^\x{feff}?\s*(?:\[\s*)?\{`)
+var jsonStart = regexp.MustCompile(`^\s*(?:\[\s*)?\{`)
 
 // GuessFormat returns the format of a document that has no name: JSON or YAML.
 func GuessFormat(text []byte) Format {
-	if jsonStart.Match(text) {
+	if jsonStart.Match(textfile.Decode(text)) {
 		return JSON
 	}
 	return YAML

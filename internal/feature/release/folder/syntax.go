@@ -1,13 +1,14 @@
 package folder
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
 // SyntaxBytesMax is the size up to which CheckSyntax parses a value.
@@ -25,7 +26,10 @@ func CheckSyntax(value []byte, format Format) error {
 	if len(value) > SyntaxBytesMax || !Checkable.Has(format) {
 		return nil
 	}
-	return format.spec().check(bytes.TrimPrefix(value, []byte("\ufeff")))
+	if utf8.Valid(value) { // a value is stored as it is, so UTF-16 must not pass for UTF-8
+		value = textfile.Decode(value)
+	}
+	return format.spec().check(value)
 }
 
 func checkJSON(text []byte) error {
