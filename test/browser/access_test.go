@@ -90,7 +90,7 @@ func TestAccess_ANewRoleHasOnlyTheChosenGrant(t *testing.T) {
 	p.click("Create")
 	wantGrants("empty", nil)
 
-	below := func(prefix string) keys { return keys{prefix, kvstore.PrefixEnd(prefix)} }
+	below := func(prefix string) keys { return keys{prefix, clientv3.GetPrefixRangeEnd(prefix)} }
 	from, to := services.Range("pay-db")
 	entries, clients := lock.Prefixes("backup")
 	for _, tt := range []struct {

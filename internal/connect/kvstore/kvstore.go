@@ -68,13 +68,3 @@ func (c withOptions) NewStream(
 ) (grpc.ClientStream, error) {
 	return c.conn.NewStream(ctx, desc, method, c.with(o)...)
 }
-
-// PrefixEnd returns the end of the range of all keys with a prefix, in the form that etcd's requests use.
-func PrefixEnd(prefix string) string {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			return prefix[:i] + string([]byte{prefix[i] + 1})
-		}
-	}
-	return "\x00"
-}

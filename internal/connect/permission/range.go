@@ -4,7 +4,7 @@ package permission
 import (
 	"cmp"
 
-	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // Permission is a range of keys that a role permits to read or write.
@@ -19,7 +19,7 @@ type Range struct{ From, To string }
 
 // PrefixRange returns the range of all keys with a prefix.
 func PrefixRange(prefix string) Range {
-	return RangeOf([]byte(cmp.Or(prefix, LowestKey)), []byte(kvstore.PrefixEnd(prefix)))
+	return RangeOf([]byte(cmp.Or(prefix, LowestKey)), []byte(clientv3.GetPrefixRangeEnd(prefix)))
 }
 
 // LowestKey is the first possible key. As the end of a range in the v3 API, it means that the range has no end.

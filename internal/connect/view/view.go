@@ -30,6 +30,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -115,7 +116,7 @@ type Options struct {
 
 // Prefix returns Key and End for all keys with a prefix.
 func Prefix(prefix string) (key, end string) {
-	return cmp.Or(prefix, "\x00"), kvstore.PrefixEnd(prefix)
+	return cmp.Or(prefix, "\x00"), clientv3.GetPrefixRangeEnd(prefix)
 }
 
 // stop wraps an error of Options.Apply or Options.Load.

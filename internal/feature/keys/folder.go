@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
@@ -42,7 +43,7 @@ func (m Module) pollFolder(r *route.Request) (_ any, err error) {
 	if prefix == "" {
 		return nil, errNoPrefix
 	}
-	poll := longpoll.Poll{Key: prefix, End: kvstore.PrefixEnd(prefix)}
+	poll := longpoll.Poll{Key: prefix, End: clientv3.GetPrefixRangeEnd(prefix)}
 	if poll.Since, poll.Wait, err = r.LongPoll(); err != nil {
 		return nil, err
 	}

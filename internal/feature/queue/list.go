@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
@@ -124,7 +125,7 @@ func names(ctx context.Context, s kvstore.Store, ranges ...*pb.RangeRequest) ite
 				name, _, inFolder := strings.Cut(strings.TrimPrefix(string(r.Kvs[0].Key), Prefix), "/")
 				from = string(r.Kvs[0].Key) + "\x00"
 				if inFolder {
-					from = kvstore.PrefixEnd(PrefixOf(name))
+					from = clientv3.GetPrefixRangeEnd(PrefixOf(name))
 				}
 				if inFolder && CheckName(name) == nil && !yield(name, nil) {
 					return

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
@@ -70,7 +71,7 @@ func changeDead(
 // Delete deletes a queue, and returns the number of jobs that it had.
 func Delete(ctx context.Context, s kvstore.Store, name string) (int64, error) {
 	k := keysOf(name)
-	all := &pb.DeleteRangeRequest{Key: []byte(k), RangeEnd: []byte(kvstore.PrefixEnd(string(k)))}
+	all := &pb.DeleteRangeRequest{Key: []byte(k), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(string(k)))}
 	r, err := s.KV.Txn(ctx, &pb.TxnRequest{
 		Success: []txn.Op{opOf(k.Count(queueplan.Body)), {Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}},
 	})

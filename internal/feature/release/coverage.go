@@ -8,8 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 )
 
@@ -119,12 +119,12 @@ func (f Folder) wasReleasedBefore(ctx context.Context, revision int64) (bool, er
 
 // isEmpty reports whether neither a folder nor any within it is known to have a key below Root.
 func (c *Coverage) isEmpty(ctx context.Context, folder string) (bool, error) {
-	start, end := Root+folder, kvstore.PrefixEnd(Root+folder)
+	start, end := Root+folder, clientv3.GetPrefixRangeEnd(Root+folder)
 	if c.gapStart <= start && end <= c.gapEnd {
 		return true, nil
 	}
 	scope := Root + folder[:min(len(folder), len(c.folder.Prefix))] // one grant covers all subfolders
-	r := &pb.RangeRequest{Key: []byte(start), RangeEnd: []byte(kvstore.PrefixEnd(scope))}
+	r := &pb.RangeRequest{Key: []byte(start), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(scope))}
 	var first *mvccpb.KeyValue
 	var err error
 	isDenied := c.folder.MayRead != nil && !c.folder.MayRead(ctx, scope)
@@ -163,7 +163,7 @@ func (c *Coverage) Extent(ctx context.Context, key string) (string, error) {
 	// The keys of its subfolders lie before and after its own.
 	own, all := Root+innermost+marker, txn.Prefix(Root+innermost)
 	before, errBefore := c.folder.firstKey(ctx, &pb.RangeRequest{Key: all.Key, RangeEnd: []byte(own)})
-	after, errAfter := c.folder.firstKey(ctx, &pb.RangeRequest{Key: []byte(kvstore.PrefixEnd(own)), RangeEnd: all.RangeEnd})
+	after, errAfter := c.folder.firstKey(ctx, &pb.RangeRequest{Key: []byte(clientv3.GetPrefixRangeEnd(own)), RangeEnd: all.RangeEnd})
 	if err := cmp.Or(errBefore, errAfter); err != nil {
 		return "", err
 	}

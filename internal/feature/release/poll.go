@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/view"
@@ -140,7 +141,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (_ Response, err erro
 	defer func() { group.visit.End(ctx, err) }()
 	hasCandidate := false // in the last pass
 	for {
-		folder, revision, err := ps.ranges.Do(ctx, f.Store, longpoll.Poll{Key: f.Prefix, End: kvstore.PrefixEnd(f.Prefix)})
+		folder, revision, err := ps.ranges.Do(ctx, f.Store, longpoll.Poll{Key: f.Prefix, End: clientv3.GetPrefixRangeEnd(f.Prefix)})
 		if err != nil {
 			return Response{}, err
 		}
@@ -347,7 +348,7 @@ func (ps *Polls) await(
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	for _, prefix := range []string{f.Prefix, f.key(stateKeys)} {
-		p := longpoll.Poll{Key: prefix, End: kvstore.PrefixEnd(prefix), Since: since, Wait: wait}
+		p := longpoll.Poll{Key: prefix, End: clientv3.GetPrefixRangeEnd(prefix), Since: since, Wait: wait}
 		wg.Go(func() { cancel(ps.ranges.Await(waiting, f.Store, p)) })
 	}
 	// The caller sends the report after the wait, so a renewal just before its end would be redundant.

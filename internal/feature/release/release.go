@@ -69,6 +69,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/permission"
@@ -189,7 +190,7 @@ func (f Folder) read(ctx context.Context, prefix string) ([]*mvccpb.KeyValue, in
 	if err := CheckFolder(f.Prefix); err != nil {
 		return nil, 0, err
 	}
-	kvs, header, err := view.Read(ctx, f.Store, prefix, kvstore.PrefixEnd(prefix), f.Timeout)
+	kvs, header, err := view.Read(ctx, f.Store, prefix, clientv3.GetPrefixRangeEnd(prefix), f.Timeout)
 	return kvs, header.GetRevision(), err
 }
 

@@ -4,7 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 )
@@ -46,7 +47,7 @@ func (f Folder) walkSubfolders(ctx context.Context, visit func(Folder) (skip boo
 			rest.Key = slices.Concat(first.Key, []byte{0})
 			continue
 		}
-		rest.Key = []byte(kvstore.PrefixEnd(prefix))
+		rest.Key = []byte(clientv3.GetPrefixRangeEnd(prefix))
 		if folder == f.Prefix {
 			continue
 		}
@@ -55,7 +56,7 @@ func (f Folder) walkSubfolders(ctx context.Context, visit func(Folder) (skip boo
 		if skip, err := visit(inner); err != nil {
 			return err
 		} else if skip {
-			rest.Key = []byte(kvstore.PrefixEnd(Root + folder))
+			rest.Key = []byte(clientv3.GetPrefixRangeEnd(Root + folder))
 		}
 	}
 }

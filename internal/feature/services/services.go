@@ -24,8 +24,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 )
 
@@ -138,7 +138,7 @@ func parseKey(key []byte) (k kind, service, id string, ok bool) {
 // Range returns the range with all keys of a service, or of all services if name is empty.
 func Range(name string) (key, end string) {
 	if name == "" {
-		return Prefix, kvstore.PrefixEnd(Prefix)
+		return Prefix, clientv3.GetPrefixRangeEnd(Prefix)
 	}
 	return Prefix + name + ".", Prefix + name + "0" // '/' lies between these two
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -101,7 +102,7 @@ func (s *Store) Client(intercept func(Call) error) kvstore.Store {
 func (s *Store) Keys(prefix string) (keys []string) {
 	s.t.Helper()
 	r, err := s.KV.Range(context.Background(),
-		&pb.RangeRequest{Key: []byte(max(prefix, "\x00")), RangeEnd: []byte(kvstore.PrefixEnd(prefix))})
+		&pb.RangeRequest{Key: []byte(max(prefix, "\x00")), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))})
 	if err != nil {
 		s.t.Fatal(err)
 	}

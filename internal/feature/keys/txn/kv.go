@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
@@ -29,7 +30,7 @@ func Get(key string) Op { return Range(&pb.RangeRequest{Key: []byte(key)}) }
 
 // Prefix returns a request for all keys with a prefix.
 func Prefix(prefix string) *pb.RangeRequest {
-	return &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(kvstore.PrefixEnd(prefix))}
+	return &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))}
 }
 
 // Put writes a key. Lease 0 means none.
@@ -156,7 +157,7 @@ func AwaitResponse(
 
 // Changes returns a watch of the keys with a prefix, or of those changes that filters let pass.
 func Changes(prefix string, filters ...pb.WatchCreateRequest_FilterType) *pb.WatchCreateRequest {
-	return &pb.WatchCreateRequest{Key: []byte(prefix), RangeEnd: []byte(kvstore.PrefixEnd(prefix)), Filters: filters}
+	return &pb.WatchCreateRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Filters: filters}
 }
 
 // Deletion returns a watch for the deletion of one key.

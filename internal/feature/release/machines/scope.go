@@ -4,7 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/feature/services"
 )
@@ -24,7 +25,9 @@ var sharedScope = func() (s scope) {
 }()
 
 // treeScope returns the scope of a folder and all folders below it.
-func treeScope(folder string) scope { return scope{Root + folder, kvstore.PrefixEnd(Root + folder)} }
+func treeScope(folder string) scope {
+	return scope{Root + folder, clientv3.GetPrefixRangeEnd(Root + folder)}
+}
 
 // folderScope returns the scope of a folder without the folders below it.
 func folderScope(folder string) scope {

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/route"
@@ -57,7 +58,7 @@ func (p *polled) remove(key string) int64 {
 }
 
 func pollOf(prefix string, since int64) Poll {
-	return Poll{Key: prefix, End: kvstore.PrefixEnd(prefix), Since: since, Wait: time.Minute}
+	return Poll{Key: prefix, End: clientv3.GetPrefixRangeEnd(prefix), Since: since, Wait: time.Minute}
 }
 
 func TestPolls_ShareOneWatchAndOneResult(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/release"
@@ -47,7 +48,7 @@ func (r *reader) releaseFoldersBelow(outer string) (_ *release.Folders, err erro
 			}
 			rest.Key = slices.Concat(first.Key, []byte{0})
 			if folder, prefix, ok := release.FolderOf(string(first.Key)); ok {
-				rest.Key = []byte(kvstore.PrefixEnd(prefix))
+				rest.Key = []byte(clientv3.GetPrefixRangeEnd(prefix))
 				list.Folders = append(list.Folders, release.Summarize(folder, last))
 			}
 		}
@@ -80,7 +81,7 @@ func (s releases) listFolders(r *request) (*release.Folders, error) {
 
 // HasKeys reports whether any key has a prefix.
 func HasKeys(v *state.View, prefix string) (bool, error) {
-	found, err := v.Range(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(kvstore.PrefixEnd(prefix)), CountOnly: true})
+	found, err := v.Range(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), CountOnly: true})
 	return err == nil && found.Count > 0, err
 }
 
@@ -122,7 +123,7 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 			}
 		}
 		mayChange := func(prefix string) bool {
-			return access.ReadWrite([]byte(prefix), []byte(kvstore.PrefixEnd(prefix))) == nil
+			return access.ReadWrite([]byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))) == nil
 		}
 		permitted := folder != "" && mayChange(folder) && mayChange(release.Root+folder)
 		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed, Staged: staged, Extent: extent}, nil

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
@@ -86,19 +87,7 @@ func rangeOf(pattern string) (key, end []byte) {
 	case prefix == "":
 		return []byte{0}, []byte{0}
 	}
-	return []byte(prefix), prefixEnd(prefix)
-}
-
-// prefixEnd returns the first key after those that begin with a prefix.
-func prefixEnd(prefix string) []byte {
-	end := []byte(prefix)
-	for i := len(end) - 1; i >= 0; i-- {
-		if end[i] < 0xff {
-			end[i]++
-			return end[:i+1]
-		}
-	}
-	return []byte{0}
+	return []byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))
 }
 
 // patternOf is the reverse of rangeOf. It returns false if there is no such pattern.
