@@ -25,3 +25,14 @@ func Changes(from, to *Server) (all []Change) {
 	}
 	return all
 }
+
+// Reloaded returns a copy of s in which the settings that can change while a server runs have the values of next.
+func (s *Server) Reloaded(next *Server) *Server {
+	merged, given := *s, rows(settings(next))
+	for i, row := range rows(settings(&merged)) {
+		if row.live {
+			reflect.ValueOf(row.value.field).Elem().Set(reflect.ValueOf(given[i].value.field).Elem())
+		}
+	}
+	return &merged
+}

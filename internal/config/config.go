@@ -53,16 +53,12 @@ type Server struct {
 	MaxSnapshots               uint64
 	MaxWALs                    uint64
 	MemoryLock                 bool
-	QuotaBackendBytes          int64 // < 0: none; 0: the default of 2 GiB
 	ValueCacheBytes            int64 // 0: a quarter of memory
 	BackendFreelist            string
 	BackendBatchInterval       time.Duration
 	BackendBatchLimit          int64
-	MaxTxnOps                  int
-	MaxLargeReads              int
 	Requests                   Requests
 	MaxClientMemory            int64 // 0: depends on the memory
-	MaxRequestBytes            int64
 	MaxConcurrentStreams       uint32
 	MaxConnections             int // 0: as many as the limit of open files allows
 	MaxWaitingRequests         int
@@ -72,9 +68,6 @@ type Server struct {
 	KeepAliveTimeout           time.Duration
 	ReusePort                  bool
 	ReuseAddress               bool
-	EnableGateway              bool
-	EnableV2                   bool
-	V2MarkDirectories          bool
 	Console                    string // "on", "readonly", "api" or "off"
 	ListenDNS                  string // empty: no DNS
 	DNSDomain                  string
@@ -100,7 +93,6 @@ type Server struct {
 	Host                string        // address or name of this machine, for URLs that are not set
 	Discovery           Discovery
 	Follow              Follow
-	StrictReconfigCheck bool
 	PreVote             bool
 	LeaderPriority      int // leadership returns to the voter with the highest one
 	AutoCompaction      AutoCompaction
@@ -116,9 +108,7 @@ type Server struct {
 	HostWhitelist      []string // "*": every host
 
 	// Auth
-	AuthToken    AuthToken
-	AuthTokenTTL time.Duration // lifetime of an unused simple token
-	BcryptCost   int
+	AuthToken AuthToken
 
 	InitialRootPasswordFile string
 
@@ -129,7 +119,6 @@ type Server struct {
 	Backup Backup
 
 	// Profiling and monitoring
-	EnablePprof       bool
 	Metrics           string // "basic" or "extensive"
 	ListenMetricsURLs URLs
 
@@ -146,7 +135,6 @@ type Server struct {
 	CompactionSleepInterval     time.Duration
 	WatchProgressNotifyInterval time.Duration
 	BootstrapDefragMegabytes    uint64
-	MaxLearners                 int
 	DowngradeCheckTime          time.Duration
 	SnapshotCatchUpEntries      uint64
 
@@ -221,8 +209,7 @@ type Log struct {
 	Rotate   bool
 	Rotation Rotation
 
-	SlowRequest time.Duration // unary calls that take longer are logged
-	SlowApply   time.Duration // entries that take longer to apply are logged
+	SlowApply time.Duration // entries that take longer to apply are logged
 }
 
 // MinLevel returns the minimum level that is logged.
@@ -297,14 +284,6 @@ var (
 	ErrHelp    = flag.ErrHelp
 	ErrVersion = errors.New("config: version requested")
 )
-
-// Requests are the settings that package api receives as a whole. A new setting for the handling of requests belongs
-// here: it then needs only its row, which has its only default.
-type Requests struct {
-	MemoryBytes int64 // --max-request-memory; 0: depends on the memory
-
-	ConsulDatacenter string // empty: requests may name any datacenter
-}
 
 // Defaults returns the default of each setting. Unlike Parse, it derives nothing from the host or from other settings.
 func Defaults() *Server {

@@ -183,7 +183,7 @@ func TestParse_AcceptsSampleFileOfEtcd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(s.CipherSuites) != 2 || s.Log.Level != "debug" || s.AutoCompaction.Period.Hours() != 1 || s.StrictReconfigCheck {
+	if len(s.CipherSuites) != 2 || s.Log.Level != "debug" || s.AutoCompaction.Period.Hours() != 1 || s.Requests.StrictReconfigCheck {
 		t.Errorf("settings of the file are not all taken: %+v", s)
 	}
 	for _, n := range notes {

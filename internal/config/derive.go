@@ -34,16 +34,16 @@ func (p *parser) derive(s *Server) error {
 	if s.DataDir == "" {
 		s.DataDir, homeErr = p.home(s.Name)
 	}
-	if s.BcryptCost < bcryptCostMin || s.BcryptCost > bcryptCostMax {
-		p.note(slog.LevelWarn, "--bcrypt-cost=%d is outside %d to %d; using %d", s.BcryptCost, bcryptCostMin, bcryptCostMax, bcryptCostDefault)
-		s.BcryptCost = bcryptCostDefault
+	if s.Requests.BcryptCost < bcryptCostMin || s.Requests.BcryptCost > bcryptCostMax {
+		p.note(slog.LevelWarn, "--bcrypt-cost=%d is outside %d to %d; using %d", s.Requests.BcryptCost, bcryptCostMin, bcryptCostMax, bcryptCostDefault)
+		s.Requests.BcryptCost = bcryptCostDefault
 	}
 	if s.WatchProgressNotifyInterval < progressMin {
 		p.note(slog.LevelWarn, "--watch-progress-notify-interval=%v is too short; using %v", s.WatchProgressNotifyInterval, progressMin)
 		s.WatchProgressNotifyInterval = progressMin
 	}
-	if s.MaxRequestBytes > requestBytesWarn {
-		p.note(slog.LevelWarn, "--max-request-bytes=%d allows requests that delay all others; at most %d is recommended", s.MaxRequestBytes, requestBytesWarn)
+	if s.Requests.MaxRequestBytes > requestBytesWarn {
+		p.note(slog.LevelWarn, "--max-request-bytes=%d allows requests that delay all others; at most %d is recommended", s.Requests.MaxRequestBytes, requestBytesWarn)
 	}
 	p.checkLog(s)
 	p.dropUnverifiableCertAuth(&s.ClientTLS, "")

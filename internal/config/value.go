@@ -21,6 +21,7 @@ import (
 // value gives access to a field of a Server: it parses text, and returns the
 // field for logs and help.
 type value struct {
+	field   any // points to the field
 	set     func(text string) error
 	setList func(items []string) error // nil: not a list
 	show    func() any
@@ -36,6 +37,7 @@ type value struct {
 
 func of[T any](field *T, parse func(string) (T, error), show func(T) any) value {
 	return value{
+		field: field,
 		set: func(text string) error {
 			v, err := parse(text)
 			if err != nil {

@@ -115,13 +115,10 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 	}
 }
 
-// quotaOf returns the storage quota in bytes, which is negative if there is none.
-func quotaOf(s *config.Server) int64 { return cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes) }
-
 func autopilotSettings(s *config.Server) leader.AutopilotSettings {
 	return leader.AutopilotSettings{
-		Off: !s.Autopilot, QuotaBytes: quotaOf(s),
-		RequestBytesMax: s.MaxRequestBytes, GiveUpHistory: s.AutoCompaction.WhenFull,
+		Off: !s.Autopilot, QuotaBytes: s.Requests.Quota(),
+		RequestBytesMax: s.Requests.MaxRequestBytes, GiveUpHistory: s.AutoCompaction.WhenFull,
 	}
 }
 
@@ -236,25 +233,13 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 	})
 	return api.Options{
 		Features:        features,
-		RequestBytesMax: int(s.MaxRequestBytes),
-		TxnOpsMax:       s.MaxTxnOps,
 		RequestTimeout:  requestTimeout(s),
 		LeaderTimeout:   3 * s.ElectionTimeout, // as in etcd; longer than an election
-		QuotaBytes:      s.QuotaBackendBytes,
-		LargeReadsMax:   s.MaxLargeReads,
 		Requests:        s.Requests,
-		LearnersMax:     s.MaxLearners,
 		LeaseSecondsMin: leaseSecondsMin(s.ElectionTimeout),
-		LaxReconfig:     !s.StrictReconfigCheck,
 		// With operator-provided certificates, any peer URL is accepted, as in etcd.
 		PeersUseTLS:     s.PeerTLS.Cluster && peersUseTLS(s),
 		LocalPeersClear: trustsLocal(s),
-		SlowRequest:     s.Log.SlowRequest,
-		NoGateway:       !s.EnableGateway,
-		NoV2:            !s.EnableV2,
-		Pprof:           s.EnablePprof,
-
-		V2MarkDirectories: s.V2MarkDirectories,
 
 		NoConsole:       s.Console == "off",
 		ReadOnlyConsole: s.Console == "readonly",
@@ -265,8 +250,6 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		Follow: strings.Join(s.Follow.Endpoints, ","),
 
 		JWT:              jwt,
-		TokenTTL:         s.AuthTokenTTL,
-		BcryptCost:       s.BcryptCost,
 		CertificateUsers: s.ClientTLS.ClientCertAuth || s.ClientTLS.Cluster,
 
 		Metrics:       metrics,

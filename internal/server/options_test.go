@@ -7,11 +7,10 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/config"
-	"github.com/kvorum/kvorum/internal/server/api"
 )
 
 func TestDefaultQuota_IsInTheHelp(t *testing.T) {
-	want := fmt.Sprintf("0 means %dGiB", api.DefaultQuotaBytes>>30)
+	want := fmt.Sprintf("0 means %dGiB", config.DefaultQuotaBytes>>30)
 	if !slices.ContainsFunc(config.Flags(), func(f config.Flag) bool {
 		return f.Name == "quota-backend-bytes" && strings.Contains(f.Help, want)
 	}) {

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 
 	"github.com/kvorum/kvorum/internal/config"
-	"github.com/kvorum/kvorum/internal/server/api"
 	"github.com/kvorum/kvorum/internal/transport/listen"
 )
 
@@ -37,9 +36,7 @@ func (s *Server) apply(start, from, to *config.Server) {
 			to.Audit = from.Audit
 		}
 	}
-	s.api.SetLimits(api.Options{
-		QuotaBytes: to.QuotaBackendBytes, TxnOpsMax: to.MaxTxnOps, LearnersMax: to.MaxLearners, SlowRequest: to.Log.SlowRequest,
-	})
+	s.api.SetRequests(start.Reloaded(to).Requests)
 	s.member.SetWaiting(to.MaxWaitingRequests, memoryLimits(to).PendingWrites)
 	s.member.SetAutopilot(autopilotSettings(to))
 	s.member.SetHoldFormat(to.HoldFormat)

@@ -253,7 +253,7 @@ func (s *Server) harmfulChanges(next *config.Server) (all []string) {
 	if next.ForceNewCluster && !s.configured.ForceNewCluster {
 		all = append(all, "--force-new-cluster would remove all other members")
 	}
-	if used, quota := s.space(); quotaOf(next) != quota && quotaOf(next) > 0 && quotaOf(next) <= used {
+	if used, quota := s.space(); next.Requests.Quota() != quota && next.Requests.Quota() > 0 && next.Requests.Quota() <= used {
 		all = append(all, "its --quota-backend-bytes would be less than the data, which stops all writes")
 	}
 	if next.Backup.To == "" && s.archiver != nil {

@@ -238,7 +238,7 @@ func (s *Server) hasLeader() bool { return s.member.Status().Leader != 0 }
 // space returns the size of the data and the storage quota in effect, in bytes.
 func (s *Server) space() (used, quota int64) {
 	used, _ = s.member.Size()
-	return used, quotaOf(s.reloaded.Load())
+	return used, s.reloaded.Load().Requests.Quota()
 }
 
 func (s *Server) close() {

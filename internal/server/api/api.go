@@ -95,28 +95,14 @@ type (
 
 // Options configures an API. The zero value is valid.
 type Options struct {
-	RequestBytesMax int           // maximum size of one proposal; default 1.5 MiB
-	TxnOpsMax       int           // default 2048
-	RequestTimeout  time.Duration // time limit of a proposal; default 7 s
-	LeaderTimeout   time.Duration // streams of clients that require a leader end after this time without one; default 3 s
-	LearnersMax     int           // default 1
-	LeaseSecondsMin int64         // the shortest TTL; default 2
-	LaxReconfig     bool          // allow changes of the members that endanger the quorum
-	PeersUseTLS     bool          // refuse peer URLs without TLS
-	LocalPeersClear bool          // exempt loopback URLs from PeersUseTLS
-	QuotaBytes      int64         // limit on the table's size on disk; default 2 GiB; negative: no limit
-	LargeReadsMax   int           // maximum number of concurrent large reads; default 4
-	SlowRequest     time.Duration // slower unary calls are logged; default 300 ms; negative: none is logged
-
-	// Requests are further settings, which the API reads as the operator gave them. If all are zero, the defaults of
-	// package config apply.
+	// Requests are the operator's settings. If all are zero, the defaults of package config apply.
 	Requests config.Requests
 
-	NoGateway bool // do not serve /v3/ over HTTP and JSON
-	NoV2      bool // do not serve /v2/
-	Pprof     bool // serve /debug/pprof/
-
-	V2MarkDirectories bool // a v2 write also adds markers to the directories that v3 keys imply
+	RequestTimeout  time.Duration // time limit of a proposal; default 7 s
+	LeaderTimeout   time.Duration // streams of clients that require a leader end after this time without one; default 3 s
+	LeaseSecondsMin int64         // the shortest TTL; default 2
+	PeersUseTLS     bool          // refuse peer URLs without TLS
+	LocalPeersClear bool          // exempt loopback URLs from PeersUseTLS
 
 	// The console and the HTTP API that it uses.
 	NoConsole         bool              // serve neither
@@ -143,10 +129,8 @@ type Options struct {
 	Follow   string   // URLs of the cluster that this one is going to follow if it is empty; default none
 	Follower Follower // default: the Follow service is not registered
 
-	JWT              *JWT          // signs and reads tokens; default: a key of the cluster does
-	TokenTTL         time.Duration // how long a token stays valid after its last use; default 5 min
-	BcryptCost       int           // cost factor for hashing passwords; default 10
-	CertificateUsers bool          // the common name of a verified client certificate is a user
+	JWT              *JWT // signs and reads tokens; default: a key of the cluster does
+	CertificateUsers bool // the common name of a verified client certificate is a user
 
 	Audit         *audit.Log        // default none
 	Features      []Feature         // shown among the metrics
@@ -156,9 +140,6 @@ type Options struct {
 	CallDurations bool              // measure the duration of calls by method
 	Logger        *slog.Logger      // default none
 }
-
-// DefaultQuotaBytes is the storage quota if none is configured. The help of --quota-backend-bytes names it too.
-const DefaultQuotaBytes = 2 << 30
 
 const (
 	// A server derives these options from its election timeout, so the defaults apply only without a server. Options
@@ -172,17 +153,18 @@ const (
 	frameOverhead = 512 * 1024
 )
 
+// resolveZeros replaces the zeros that stand for a default.
+func resolveZeros(r config.Requests) config.Requests {
+	defaults := config.Defaults().Requests
+	r = cmp.Or(r, defaults)
+	r.MemoryBytes = cmp.Or(r.MemoryBytes, host.LimitsOfMember().OneRequest)
+	r.SlowRequest = cmp.Or(r.SlowRequest, defaults.SlowRequest)
+	r.AuthTokenTTL = cmp.Or(r.AuthTokenTTL, defaults.AuthTokenTTL)
+	return r
+}
+
 func (o Options) withDefaults() Options {
-	settings := config.Defaults()
-	o.Requests = cmp.Or(o.Requests, settings.Requests)
-	o.Requests.MemoryBytes = cmp.Or(o.Requests.MemoryBytes, host.LimitsOfMember().OneRequest)
-	o.RequestBytesMax = cmp.Or(o.RequestBytesMax, int(settings.MaxRequestBytes))
-	o.TxnOpsMax = cmp.Or(o.TxnOpsMax, settings.MaxTxnOps)
-	o.LearnersMax = cmp.Or(o.LearnersMax, settings.MaxLearners)
-	o.LargeReadsMax = cmp.Or(o.LargeReadsMax, settings.MaxLargeReads)
-	o.SlowRequest = cmp.Or(o.SlowRequest, settings.Log.SlowRequest)
-	o.TokenTTL = cmp.Or(o.TokenTTL, settings.AuthTokenTTL)
-	o.QuotaBytes = cmp.Or(o.QuotaBytes, DefaultQuotaBytes)
+	o.Requests = resolveZeros(o.Requests)
 	o.LeaseSecondsMin = cmp.Or(o.LeaseSecondsMin, defaultLeaseSecondsMin)
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, defaultRequestTimeout)
 	o.LeaderTimeout = cmp.Or(o.LeaderTimeout, defaultLeaderTimeout)
@@ -216,10 +198,6 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-func (o Options) limits() gate.Limits {
-	return gate.Limits{QuotaBytes: o.QuotaBytes, TxnOpsMax: o.TxnOpsMax, LearnersMax: o.LearnersMax, SlowRequest: o.SlowRequest}
-}
-
 // API serves the requests to one member.
 type API struct {
 	// Immutable after New.
@@ -243,13 +221,13 @@ func NewJWT(o JWTOptions) (*JWT, error) { return login.NewJWT(o) }
 func New(o Options, backend Backend) *API {
 	o = o.withDefaults()
 	a := &API{options: o, backend: backend}
-	a.logins.Passwords = login.NewPasswords(o.BcryptCost)
+	a.logins.Passwords = login.NewPasswords(o.Requests.BcryptCost)
 	var tokens gate.Tokens
 	if o.JWT != nil {
 		a.logins.Tokens, tokens = o.JWT, o.JWT
 	} else {
 		keys := func() []state.TokenKey { return backend.View().Users().TokenKeys() }
-		signed := login.NewSigned(o.TokenTTL, keys, func() (ahead []time.Duration) {
+		signed := login.NewSigned(o.Requests.AuthTokenTTL, keys, func() (ahead []time.Duration) {
 			for _, p := range backend.Traffic().Peers {
 				ahead = append(ahead, p.ClockAhead)
 			}
@@ -260,15 +238,12 @@ func New(o Options, backend Backend) *API {
 		backend.Handle(callTokenUses, a.handleTokenUses)
 	}
 	a.gate = gate.New(gate.Options{
-		Limits:          o.limits(),
-		Requests:        o.Requests,
-		RequestBytesMax: o.RequestBytesMax,
-		LargeReadsMax:   o.LargeReadsMax,
-		BudgetBytes:     host.LimitsOfMember().LargeRequests,
-		Timeout:         o.RequestTimeout,
-		LeaderTimeout:   o.LeaderTimeout,
-		Follow:          o.Follow,
-		Tokens:          tokens, JWT: o.JWT != nil, CertificateUsers: o.CertificateUsers,
+		Requests:      o.Requests,
+		BudgetBytes:   host.LimitsOfMember().LargeRequests,
+		Timeout:       o.RequestTimeout,
+		LeaderTimeout: o.LeaderTimeout,
+		Follow:        o.Follow,
+		Tokens:        tokens, JWT: o.JWT != nil, CertificateUsers: o.CertificateUsers,
 		Audit: o.Audit, Metrics: o.Metrics, Latency: o.Latency, Logger: o.Logger,
 	}, backend)
 	o.Metrics.GaugeFunc("etcd_debugging_auth_revision", "Revision of users and roles.", func() float64 {
@@ -282,7 +257,7 @@ func New(o Options, backend Backend) *API {
 	})
 	a.calls = gate.NewCalls(a.gate, o.CallDurations, o.Tracer, o.Logger)
 	a.metrics = ops.Metrics(o.Metrics, ops.Identity{
-		Member: backend.Status().Member, Versions: a.versions, Features: o.Features, QuotaBytes: func() int64 { return max(0, a.gate.Limits().QuotaBytes) },
+		Member: backend.Status().Member, Versions: a.versions, Features: o.Features, QuotaBytes: func() int64 { return max(0, a.gate.Requests().Quota()) },
 		Machine: o.Machine, Certificate: o.CertificateExpiry,
 	})
 	a.modules = modules.New(a.host())
@@ -293,15 +268,14 @@ func New(o Options, backend Backend) *API {
 		ReadOnly:  o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: buildinfo.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follow: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
-		RequestBytesMax: o.RequestBytesMax, Metrics: o.Metrics, ClientCertificates: o.ClientCertificates,
+		Metrics: o.Metrics, ClientCertificates: o.ClientCertificates,
 		CheckRevoked: o.CheckRevoked,
 	}, a.gate, a.calls, backend)
 	return a
 }
 
-// SetLimits changes the limits that requests are checked against: QuotaBytes, TxnOpsMax, LearnersMax and
-// SlowRequest. It ignores all other options.
-func (a *API) SetLimits(o Options) { a.gate.SetLimits(o.withDefaults().limits()) }
+// SetRequests replaces the settings for later requests. Only reloadable settings may differ from those that New received.
+func (a *API) SetRequests(r config.Requests) { a.gate.SetRequests(resolveZeros(r)) }
 
 // Run measures the traffic that consoles show, and runs the coordination modules, until ctx ends.
 func (a *API) Run(ctx context.Context) {
@@ -324,7 +298,7 @@ func (a *API) versions() ops.Versions {
 }
 
 // MessageBytesMax is the largest message that a gRPC server should accept.
-func (a *API) MessageBytesMax() int { return a.options.RequestBytesMax + frameOverhead }
+func (a *API) MessageBytesMax() int { return int(a.gate.Requests().MaxRequestBytes) + frameOverhead }
 
 // Register registers all services with s, an *rpc.Server. Each call is admitted and
 // measured, so s needs no interceptors.
@@ -332,10 +306,8 @@ func (a *API) Register(s v3.Registrar) { v3.Register(a.services(), a.gate, a.cal
 
 func (a *API) services() v3.Options {
 	return v3.Options{
-		RequestBytesMax:  a.options.RequestBytesMax,
 		ResponseBytesMax: simhook.Apply(simhook.WatchPiece, a.MessageBytesMax()),
 		LeaseSecondsMin:  a.options.LeaseSecondsMin,
-		StrictReconfig:   !a.options.LaxReconfig,
 		PeersUseTLS:      a.options.PeersUseTLS,
 		LocalPeersClear:  a.options.LocalPeersClear,
 		Version:          ServerVersion,
@@ -360,7 +332,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	a.inside.conn.Store(&unlimited)
 	conn = a.gate.Memory.TextLimit().Conn(conn)
 	mux := http.NewServeMux()
-	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.options.Pprof}, a.gate.Probes(), a.metrics, a.options.Metrics)
+	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.gate.Requests().EnablePprof}, a.gate.Probes(), a.metrics, a.options.Metrics)
 	session := func(next http.Handler) http.Handler { return next }
 	if !a.options.NoConsole {
 		routes := a.routes(conn)
@@ -373,7 +345,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 		}
 		session = a.gatewayForConsole
 	}
-	if !a.options.NoGateway {
+	if a.gate.Requests().EnableGateway {
 		// In JSON, bytes are encoded as base64 and numbers as strings.
 		h, err := gateway.New(conn, 2*int64(a.MessageBytesMax()), a.admitText)
 		if err != nil {
@@ -384,15 +356,13 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 		}
 	}
 	guarded := func(next http.Handler) http.Handler { return a.gate.Admission.CloseIfSuperseded(a.rejectForeign(next)) }
-	if a.options.NoV2 {
+	if !a.gate.Requests().EnableV2 {
 		return guarded(a.gate.Auth.DropOutdatedCertificates(mux)), nil, nil
 	}
 	tree := v2.New(v2.Options{
 		Members:   v3.NewCluster(a.services(), a.gate, a.backend),
 		Passwords: a.logins.Passwords,
 		Logger:    a.options.Logger,
-
-		MarkDirectories: a.options.V2MarkDirectories,
 	}, a.gate, a.backend)
 	if a.options.CertificateUsers {
 		// Plain requests do not show their certificate.

@@ -17,12 +17,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/config"
 )
 
 // TestRangeStream_PiecesEqualRange writes between the pieces, which have to be of one
 // revision.
 func TestRangeStream_PiecesEqualRange(t *testing.T) {
-	m := newMember(t, Options{RequestBytesMax: 4096})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MaxRequestBytes = 4096 })})
 	for i := range 300 {
 		if _, err := m.kv().Put(t.Context(), put(fmt.Sprintf("k%03d", i), strings.Repeat("v", i))); err != nil {
 			t.Fatal(err)
@@ -60,7 +62,7 @@ func TestRangeStream_PiecesEqualRange(t *testing.T) {
 				t.Fatal(err)
 			}
 			sizes = append(sizes, len(piece.RangeResponse.Kvs))
-			if size := proto.Size(piece); size > 3*m.options.RequestBytesMax {
+			if size := proto.Size(piece); size > 3*int(m.options.Requests.MaxRequestBytes) {
 				t.Errorf("a piece of %d bytes", size)
 			}
 			if got.Header != nil {
@@ -164,7 +166,7 @@ func TestMonitoring_ServesOnlyMetricsAndProbes(t *testing.T) {
 			t.Errorf("%s: %d, want %d", path, got, want)
 		}
 	}
-	all, _, err := New(Options{Pprof: true, NoGateway: true}, m.sequencer).HTTP(m.conn)
+	all, _, err := New(Options{Requests: requests(func(r *config.Requests) { r.EnablePprof, r.EnableGateway = true, false })}, m.sequencer).HTTP(m.conn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +179,7 @@ func TestMonitoring_ServesOnlyMetricsAndProbes(t *testing.T) {
 
 func TestSlowCalls_AreLoggedWithoutValues(t *testing.T) {
 	var log lockedBuffer
-	m := newMember(t, Options{SlowRequest: time.Nanosecond, Logger: slog.New(slog.NewJSONHandler(&log, nil))})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.SlowRequest = time.Nanosecond }), Logger: slog.New(slog.NewJSONHandler(&log, nil))})
 	if _, err := m.kv().Put(t.Context(), put("a", "secret")); err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func (a ahead) Traffic() memberinfo.Traffic {
 
 func TestAuth_TokenOfMemberWithOtherClock(t *testing.T) {
 	const difference = 400 * time.Second // more than a token is valid
-	m := newMember(t, Options{BcryptCost: 4})
+	m := newMember(t, Options{Requests: fastLogins})
 	m.raiseFormat(t)
 	auth, ctx := pb.NewAuthClient(m.conn), t.Context()
 	for _, change := range []func() error{

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
@@ -50,7 +51,7 @@ func overWire(t *testing.T, a *API) caller {
 func TestKV_AnswersAlikeInBatches(t *testing.T) {
 	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
-	options := Options{TxnOpsMax: 3, RequestBytesMax: 300}
+	options := Options{Requests: requests(func(r *config.Requests) { r.MaxTxnOps, r.MaxRequestBytes = 3, 300 })}
 	plain, batched := directly(New(options, newSequencer(t))), overWire(t, New(options, newSequencer(t)))
 
 	key := func() []byte {

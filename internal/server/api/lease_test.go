@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
@@ -195,7 +196,7 @@ func TestKeepAlive_EndsWithEtcdsCodeWithoutLeader(t *testing.T) {
 
 // TestLease_CountsAgainstTheQuota fills the disk with leases.
 func TestLease_CountsAgainstTheQuota(t *testing.T) {
-	m := newMember(t, Options{QuotaBytes: 20 << 10})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = 20 << 10 })})
 	var err error
 	n := 0
 	for ; err == nil && n < 1000; n++ {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/monitoring/health"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
@@ -36,6 +37,15 @@ type member struct {
 	http    http.Handler
 	options Options
 }
+
+// requests returns the default settings with a change.
+func requests(change func(*config.Requests)) config.Requests {
+	r := config.Defaults().Requests
+	change(&r)
+	return r
+}
+
+var fastLogins = requests(func(r *config.Requests) { r.BcryptCost = 4 })
 
 func newMember(t testing.TB, o Options) *member {
 	t.Helper()

@@ -109,7 +109,7 @@ func TestV2Watch_GetsEachPageOfARevision(t *testing.T) {
 
 func TestRequestMemory_IsASetting(t *testing.T) {
 	for limit, served := range map[int64]bool{1 << 20: false, 4 << 20: true} {
-		m := newMember(t, Options{Requests: config.Requests{MemoryBytes: limit}})
+		m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MemoryBytes = limit })})
 		m.fillFolder(t, 8, 100_000)
 		r, err := pb.NewKVClient(m.conn).DeleteRange(t.Context(), wholeFolder)
 		if !served {
@@ -124,7 +124,7 @@ func TestRequestMemory_IsASetting(t *testing.T) {
 func TestDefaultRequestMemory_AdmitsWhatEarlierReleasesServed(t *testing.T) {
 	const memory = 512 << 20
 	limit := host.MemberLimitsFor(memory, memory).OneRequest
-	text := New(Options{Requests: config.Requests{MemoryBytes: limit}}, newSequencer(t)).gate.Memory.TextLimit()
+	text := New(Options{Requests: requests(func(r *config.Requests) { r.MemoryBytes = limit })}, newSequencer(t)).gate.Memory.TextLimit()
 	if !text.Allows(60, 60e6) {
 		t.Errorf("a JSON response of 60 MB exceeds %d bytes", text)
 	}
@@ -137,7 +137,7 @@ func TestDefaultRequestMemory_AdmitsWhatEarlierReleasesServed(t *testing.T) {
 		"600,000 keys":              {keys: 600, size: 10},
 		"80 MB with their contents": {keys: 1, size: 80_000, previous: true},
 	} {
-		m := newMember(t, Options{Requests: config.Requests{MemoryBytes: limit / 1000}})
+		m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MemoryBytes = limit / 1000 })})
 		m.fillFolder(t, c.keys, c.size)
 		request := &pb.DeleteRangeRequest{Key: wholeFolder.Key, RangeEnd: wholeFolder.RangeEnd, PrevKv: c.previous}
 		if _, err := pb.NewKVClient(m.conn).DeleteRange(t.Context(), request); err != nil {
@@ -148,7 +148,7 @@ func TestDefaultRequestMemory_AdmitsWhatEarlierReleasesServed(t *testing.T) {
 
 func TestRejection_NamesItsLimitOnce(t *testing.T) {
 	var log lockedBuffer
-	m := newMember(t, Options{Requests: config.Requests{MemoryBytes: 1000}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MemoryBytes = 1000 }), Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	m.fillFolder(t, 10, 10)
 	kv := pb.NewKVClient(m.conn)
 	for range 2 {

@@ -30,8 +30,8 @@ func (a *API) host() route.Host {
 		Logger:  a.options.Logger,
 
 		MemoryBytes:      host.Memory(),
-		RequestBytesMax:  a.options.RequestBytesMax,
-		ConsulDatacenter: a.options.Requests.ConsulDatacenter,
+		RequestBytesMax:  int(a.gate.Requests().MaxRequestBytes),
+		ConsulDatacenter: a.gate.Requests().ConsulDatacenter,
 		HasKeys: func(prefix string) bool {
 			found, _ := httpapi.HasKeys(a.backend.View(), prefix) // a module asks again
 			return found

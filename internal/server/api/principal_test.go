@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
@@ -55,7 +56,7 @@ func (r *recorder) Configure(ctx context.Context, command []byte, _ memberinfo.C
 // of clients are encoded as they were before there were any.
 func TestPrincipal_OfClientsAndMembers(t *testing.T) {
 	backend := &recorder{sequencer: newSequencer(t)}
-	a := New(Options{QuotaBytes: 1 << 20}, backend)
+	a := New(Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = 1 << 20 })}, backend)
 	conn := serve(t, a)
 	handler, _, err := a.HTTP(conn)
 	if err != nil {
@@ -134,7 +135,7 @@ func TestPrincipal_MembersAreChangedAsOfAnUpToDateView(t *testing.T) {
 	)
 	l := &late{sequencer: newSequencer(t)}
 	l.raiseFormat(t)
-	cluster := pb.NewClusterClient(serve(t, New(Options{QuotaBytes: 1 << 20}, l)))
+	cluster := pb.NewClusterClient(serve(t, New(Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = 1 << 20 })}, l)))
 	ctx := t.Context()
 	for name, change := range map[string]func() error{
 		"add": func() error {

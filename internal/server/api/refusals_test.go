@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
@@ -178,7 +179,7 @@ func TestCanceledCalls(t *testing.T) {
 }
 
 func TestLimits_OfSizes(t *testing.T) {
-	m := newMember(t, Options{RequestBytesMax: 1000, TxnOpsMax: 3})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MaxRequestBytes, r.MaxTxnOps = 1000, 3 })})
 	_, err := m.kv().Put(t.Context(), put("a", strings.Repeat("x", 1000)))
 	wantFault(t, err, fault.RequestTooLarge)
 	if _, err := m.kv().Put(t.Context(), put("a", strings.Repeat("x", 900))); err != nil {
@@ -205,7 +206,7 @@ func TestLimits_OfSizes(t *testing.T) {
 }
 
 func TestQuota_RaisesAlarm(t *testing.T) {
-	m := newMember(t, Options{QuotaBytes: 1 << 20})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = 1 << 20 })})
 	if _, err := m.kv().Put(t.Context(), put("a", "1")); err != nil {
 		t.Fatal(err)
 	}
@@ -339,7 +340,7 @@ func (d *during) ProposeAll(b *memberinfo.Batch) {
 // Many writes can be admitted before the first of them shows in the size.
 func TestQuota_CountsWritesInProgress(t *testing.T) {
 	backend := &during{sequencer: newSequencer(t)}
-	a := New(Options{QuotaBytes: 1 << 20}, backend)
+	a := New(Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = 1 << 20 })}, backend)
 	plain, batched := directly(a), overWire(t, a)
 	call := func(to caller, value int) error {
 		in, err := proto.Marshal(put("k", strings.Repeat("x", value)))
@@ -421,7 +422,7 @@ func TestTxn_LimitsCostlyOnesInProgress(t *testing.T) {
 // Large reads wait for each other, and small ones for none of them.
 func TestLargeReads_WaitForEachOther(t *testing.T) {
 	testenv.Full(t)
-	m := newMember(t, Options{LargeReadsMax: 1})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MaxLargeReads = 1 })})
 	for i := range 40 {
 		if _, err := m.kv().Put(t.Context(), put(fmt.Sprintf("/k/%02d", i), strings.Repeat("x", 500<<10))); err != nil {
 			t.Fatal(err)
@@ -493,7 +494,7 @@ func TestLargeReads_WaitForEachOther(t *testing.T) {
 }
 
 func TestQuota_None(t *testing.T) {
-	m := newMember(t, Options{QuotaBytes: -1})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = -1 })})
 	m.set(func(s *sequencer) { s.mu.size = 1 << 50 })
 	if _, err := m.kv().Put(t.Context(), put("a", "1")); err != nil {
 		t.Error(err)

@@ -72,7 +72,7 @@ func TestLogin_DoesNotWaitForALongApply(t *testing.T) {
 	defer becomeBusy()
 	backend := applying{newSequencer(t), busy}
 	backend.raiseFormat(t)
-	auth := pb.NewAuthClient(serve(t, New(Options{BcryptCost: 4}, backend)))
+	auth := pb.NewAuthClient(serve(t, New(Options{Requests: fastLogins}, backend)))
 	_, addErr := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "right"})
 	_, grantErr := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
 	_, enableErr := auth.AuthEnable(ctx, &pb.AuthEnableRequest{})

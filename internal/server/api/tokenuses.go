@@ -25,7 +25,7 @@ func (a *API) handleTokenUses(context.Context, []byte) ([]byte, error) {
 func (a *API) collectTokenUses(ctx context.Context) {
 	for a.signed != nil && ctx.Err() == nil {
 		a.signed.Sweep(time.Now())
-		recovery, next := a.backend.Status().Recovery, a.options.TokenTTL/tokenUsesPerTTL
+		recovery, next := a.backend.Status().Recovery, a.gate.Requests().AuthTokenTTL/tokenUsesPerTTL
 		if !a.askForTokenUses(ctx) {
 			next = min(next, tokenUsesTimeout)
 			if recovery != nil {

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/transport/web"
@@ -99,7 +100,7 @@ func TestV2_WaitReceivesChangesOfV3(t *testing.T) {
 }
 
 func TestV2_CanBeDisabled(t *testing.T) {
-	m := newMember(t, Options{NoV2: true})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.EnableV2 = false })})
 	m.wantV2(t, "GET", "/v2/keys", "", 404, "404 page not found")
 	m.wantV2(t, "GET", "/version", "", 200, `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}`)
 }
@@ -137,7 +138,7 @@ func TestV2_LearnerServesLocalReads(t *testing.T) {
 func TestV2_OnAFullDisk(t *testing.T) {
 	m := newMember(t, Options{})
 	m.wantV2(t, "PUT", "/v2/keys/a", "value=1", 201, `{"action":"set","node":{"key":"/a","value":"1","modifiedIndex":2,"createdIndex":2}}`)
-	m.set(func(s *sequencer) { s.mu.size = DefaultQuotaBytes })
+	m.set(func(s *sequencer) { s.mu.size = config.DefaultQuotaBytes })
 	m.wantV2(t, "PUT", "/v2/keys/a", "value=2", 500, `{"errorCode":300,"message":"Raft Internal Error","cause":"etcdserver: mvcc: database space exceeded","index":0}`)
 	m.wantV2(t, "DELETE", "/v2/keys/a", "", 200, `{"action":"delete","node":{"key":"/a","modifiedIndex":3,"createdIndex":2},"prevNode":{"key":"/a","value":"1","modifiedIndex":2,"createdIndex":2}}`)
 }
@@ -191,7 +192,7 @@ func TestV2_WaitBeforeCompactionIsRefused(t *testing.T) {
 }
 
 func TestV2_Members(t *testing.T) {
-	m := newMember(t, Options{LaxReconfig: true})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.StrictReconfigCheck = false })})
 	status, added := m.v2json(t, "POST", "/v2/members", `{"peerURLs":["http://127.0.0.1:7"]}`)
 	if status != 201 || !strings.Contains(added, `"name":"","peerURLs":["http://127.0.0.1:7"],"clientURLs":[]}`) {
 		t.Fatalf("added: %d %s", status, added)

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/test/leak"
@@ -184,7 +185,7 @@ func TestWatch_SlowClientDelaysNoOther(t *testing.T) {
 
 // The server encodes events by hand; the client decodes them with package proto.
 func TestWatch_EncodesEventsLikeProtobuf(t *testing.T) {
-	m := newMember(t, Options{RequestBytesMax: 20_000})
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MaxRequestBytes = 20_000 })})
 	ctx := t.Context()
 	for i := range 100 {
 		m.put(t, fmt.Sprintf("k%02d", i), string(bytes.Repeat([]byte{byte(i)}, 10_000)))

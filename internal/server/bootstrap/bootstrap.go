@@ -60,7 +60,7 @@ func Begin(ctx context.Context, o Options) (Identity, state.Genesis, error) {
 	others := peerClient{dial: o.DialPeer, urls: otherInitialPeerURLs(s)}
 	if s.InitialClusterState == "existing" {
 		o.Logger.Info("looking for the cluster to join", "members", others.urls, "name", s.Name)
-		id, err := others.waitForOwn(ctx, s.DataDir, s.InitialAdvertisePeerURLs.Strings(), quotaOf(s))
+		id, err := others.waitForOwn(ctx, s.DataDir, s.InitialAdvertisePeerURLs.Strings(), s.Requests.Quota())
 		return id, state.Genesis{}, err
 	}
 	return bootstrapCluster(ctx, s, others, o.Logger)

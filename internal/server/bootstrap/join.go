@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,7 +14,6 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/kvorum/kvorum/internal/config"
-	"github.com/kvorum/kvorum/internal/server/api"
 )
 
 // With --join, a server adds itself to a running cluster: it finds a member, which
@@ -43,7 +41,7 @@ func newJoiner(o Options) *joiner {
 		request: joinRequest{
 			Name: s.Name, PeerURLs: s.InitialAdvertisePeerURLs.Strings(), Token: explicit(s.InitialClusterToken),
 			Replace: s.InitialClusterState == "auto" || rejoins, Rejoin: rejoins,
-			Quota: quotaOf(s),
+			Quota: s.Requests.Quota(),
 		},
 		reachTimeout: reachTimeout,
 	}
@@ -285,6 +283,3 @@ func (j *joiner) peerURLs(ctx context.Context, address string) ([]string, error)
 	}
 	return urls, nil
 }
-
-// quotaOf returns the storage quota in bytes, which is negative if there is none.
-func quotaOf(s *config.Server) int64 { return cmp.Or(s.QuotaBackendBytes, api.DefaultQuotaBytes) }

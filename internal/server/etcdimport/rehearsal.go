@@ -238,7 +238,7 @@ func (c *conversion) convertV2(r *replay) (int, error) {
 // default is to disable that API.
 func servedV2(s *config.Server) bool {
 	if s.IsSet("enable-v2") {
-		return s.EnableV2
+		return s.Requests.EnableV2
 	}
 	return !s.EtcdLayout
 }

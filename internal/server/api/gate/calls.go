@@ -194,7 +194,7 @@ func (m *Method) End(ctx context.Context, began time.Time, err error, cost usage
 	if err == nil {
 		m.sent.Inc()
 	}
-	if slow := m.calls.gate.Limits().SlowRequest; slow > 0 && took > slow && m.logsSlowCalls() {
+	if took > m.calls.gate.Requests().SlowRequest && m.logsSlowCalls() {
 		m.logSlow(ctx, began, took, messages())
 	}
 	return err

@@ -211,7 +211,7 @@ func (ws *Writes) checkSpace(w *Write) error {
 	case noRoom:
 		return fault.NoSpace
 	}
-	switch ws.space.roomFor(adds, ws.limiter.Limits().QuotaBytes) {
+	switch ws.space.roomFor(adds, ws.limiter.Requests().Quota()) {
 	case reservedRoom:
 		return ws.reject(w, quotaUnderWay)
 	case noRoom:
@@ -260,7 +260,7 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 		check = (*state.View).CheckQuotaWithReserve
 	}
 	err := ws.auth.confirm(ctx, func() error { return check(ws.backend.View(), w.command) })
-	if err == nil && ws.space.countsQueueHistory(ws.limiter.Limits().QuotaBytes, byWorker) {
+	if err == nil && ws.space.countsQueueHistory(ws.limiter.Requests().Quota(), byWorker) {
 		err = ws.backend.View().CheckQuotaWithHistory(w.command)
 	}
 	switch fault.Of(err) {

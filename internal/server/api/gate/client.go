@@ -157,7 +157,7 @@ type Clients struct {
 }
 
 func newClients(o Options, b Backend, limiter *Limiter, auth *Auth) *Clients {
-	sizes := windowSizes(runtime.GOMAXPROCS(0), o.LargeReadsMax)
+	sizes := windowSizes(runtime.GOMAXPROCS(0), o.Requests.MaxLargeReads)
 	return &Clients{backend: b, limiter: limiter, auth: auth, table: newClientTable(sizes, time.Now())}
 }
 

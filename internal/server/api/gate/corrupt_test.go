@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
@@ -48,7 +49,7 @@ func TestCorruptAlarm_StopsOnlyTheNamedMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := New(Options{
-		RequestBytesMax: 1 << 20, Limits: Limits{QuotaBytes: -1}, Timeout: 1 << 40,
+		Requests: config.Requests{MaxRequestBytes: 1 << 20, QuotaBackendBytes: -1}, Timeout: 1 << 40,
 	}, &alone{machine: machine, self: 1})
 
 	ctx := t.Context()

@@ -57,15 +57,12 @@ type Call = rpc.Call[state.Outcome]
 
 // Options have no defaults: package api sets all of them.
 type Options struct {
-	Limits
 	Requests config.Requests // MemoryBytes must be positive
 
-	RequestBytesMax int
-	LargeReadsMax   int           // maximum number of concurrent large reads
-	BudgetBytes     int64         // the memory for all requests that grow with the stored data: see Memory
-	Timeout         time.Duration // the time limit of a request
-	LeaderTimeout   time.Duration // the time without a leader after which streams that require one end
-	Follow          string        // URLs of the cluster that an empty one is going to follow, or ""
+	BudgetBytes   int64         // the memory for all requests that grow with the stored data: see Memory
+	Timeout       time.Duration // the time limit of a request
+	LeaderTimeout time.Duration // the time without a leader after which streams that require one end
+	Follow        string        // URLs of the cluster that an empty one is going to follow, or ""
 
 	Tokens           Tokens
 	JWT              bool // the tokens are JWTs, of which stale ones are refused with AuthOldRevision

@@ -12,14 +12,6 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
-// Limits can change while a gate is in use.
-type Limits struct {
-	QuotaBytes  int64 // below 0: none
-	TxnOpsMax   int
-	LearnersMax int
-	SlowRequest time.Duration // a longer unary call is logged; below 0: none
-}
-
 // A limit is a reason to reject a request. Clients match on etcd's error texts, which several limits share, so the
 // metrics and the log name the limit instead.
 type limit struct {
@@ -56,15 +48,12 @@ const rejectionLogInterval = time.Minute
 
 // Limiter holds the limits that the parts of a gate share, and reports the requests that a limit rejects.
 type Limiter struct {
-	// Requests are the operator's settings. They are immutable.
-	Requests config.Requests
-
 	// Immutable.
 	timeout    time.Duration
 	log        *slog.Logger
 	rejections map[*limit]*rejections
 
-	limits atomic.Pointer[Limits]
+	requests atomic.Pointer[config.Requests] // replaced by a reload
 }
 
 type rejections struct {
@@ -73,20 +62,20 @@ type rejections struct {
 }
 
 func newLimiter(o Options) *Limiter {
-	l := &Limiter{Requests: o.Requests, timeout: o.Timeout, log: o.Logger, rejections: map[*limit]*rejections{}}
+	l := &Limiter{timeout: o.Timeout, log: o.Logger, rejections: map[*limit]*rejections{}}
 	counters := o.Metrics.Counters("kvorum_limited_requests_total", "Requests rejected by a limit, by limit name; see docs/limits.md.", "limit")
 	for _, one := range allLimits {
 		l.rejections[one] = &rejections{count: counters.With(one.name)}
 	}
-	l.SetLimits(o.Limits)
+	l.SetRequests(o.Requests)
 	return l
 }
 
-// Limits returns the limits in force.
-func (l *Limiter) Limits() Limits { return *l.limits.Load() }
+// Requests returns the settings in effect. The caller must not modify them.
+func (l *Limiter) Requests() *config.Requests { return l.requests.Load() }
 
-// SetLimits changes the limits for later requests.
-func (l *Limiter) SetLimits(limits Limits) { l.limits.Store(&limits) }
+// SetRequests replaces the settings for later requests.
+func (l *Limiter) SetRequests(r config.Requests) { l.requests.Store(&r) }
 
 // Limited returns ctx with the time limit of requests, for those that wait for
 // something other than the Backend, which has the limit built in.

@@ -35,7 +35,7 @@ func newReads(o Options, gate *Gate) *Reads {
 	seconds := o.Metrics.Histograms("etcd_server_range_duration_seconds", "Time to assemble the response to a range request.", metric.Doubling(0.0001, 20), "success")
 	rs := &Reads{
 		backend: gate.backend, limiter: gate.Limiter, auth: gate.Auth, clients: gate.Clients, memory: gate.Memory,
-		large:        make(chan struct{}, o.LargeReadsMax),
+		large:        make(chan struct{}, o.Requests.MaxLargeReads),
 		text:         make(chan struct{}, 1),
 		ranges:       o.Metrics.Counter("etcd_mvcc_range_total", "Range requests served by this member."),
 		rangeSeconds: newTimer(seconds),

@@ -41,7 +41,7 @@ func newWrites(o Options, gate *Gate) *Writes {
 	ws := &Writes{
 		backend: gate.backend, limiter: gate.Limiter, auth: gate.Auth, clients: gate.Clients, memory: gate.Memory,
 		ids:             gate.IDs,
-		requestBytesMax: o.RequestBytesMax,
+		requestBytesMax: int(o.Requests.MaxRequestBytes),
 		space:           space{backend: gate.backend, follow: o.Follow},
 		work:            semaphore.NewWeighted(workMax),
 		durations:       gate.Durations,

@@ -77,8 +77,6 @@ type Options struct {
 
 	ClientCertificates func(maxAge time.Duration) []certificate.InUse // sorted by expiry
 	CheckRevoked       func(chains [][]*x509.Certificate) error
-
-	RequestBytesMax int // maximum size of one proposal
 }
 
 // FollowStatus reports how this cluster follows another one.

@@ -26,7 +26,7 @@ func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
 	if mon.options.Name != "" {
 		c.Name = &mon.options.Name
 	}
-	if quota := mon.gate.Limits().QuotaBytes; quota >= 0 {
+	if quota := mon.gate.Requests().Quota(); quota >= 0 {
 		c.Space.Quota = &quota
 	}
 	keys, err := view.Range(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})

@@ -24,7 +24,7 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 		return nil, err
 	}
 	var w health.Workload
-	w.Usage.BytesMax = max(0, mon.gate.Limits().QuotaBytes)
+	w.Usage.BytesMax = max(0, mon.gate.Requests().Quota())
 	if operator.check(access) == nil {
 		ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
 		defer cancel()

@@ -65,9 +65,9 @@ func (b browser) runPlanner(r *request, revision int64, asked planner) (*planner
 		return nil, invalid(`prefix or keys is required; "prefix": "" selects every key`)
 	}
 	return readSource(b.member, r, revision, func(s *source) (*planner, error) {
-		p := &planner{source: s, PlanRequest: asked.PlanRequest, forRelease: asked.forRelease, bytesMax: b.options.RequestBytesMax - commandBytes}
+		p := &planner{source: s, PlanRequest: asked.PlanRequest, forRelease: asked.forRelease, bytesMax: int(b.gate.Requests().MaxRequestBytes) - commandBytes}
 		p.limits = plan.Limits{Changes: state.TxnKeysMax / 4, Bytes: p.bytesMax}
-		if ops := b.gate.Limits().TxnOpsMax; ops > 0 {
+		if ops := b.gate.Requests().MaxTxnOps; ops > 0 {
 			p.limits.Changes = min(p.limits.Changes, ops)
 		}
 		p.response = apiclient.Plan{

@@ -27,7 +27,7 @@ func (qs quotas) quotasOf(view *state.View, prefix, user func(string) bool) *api
 	list := &apiclient.Quotas{
 		Prefixes: []apiclient.PrefixQuota{}, Users: []apiclient.UserQuota{},
 		Auth: view.Users().Enabled(), AutoCompaction: compacts(qs.options.Settings()),
-		FinishedJobsCount: health.QueueHistoryCounts(total, qs.gate.Limits().QuotaBytes),
+		FinishedJobsCount: health.QueueHistoryCounts(total, qs.gate.Requests().Quota()),
 	}
 	for _, q := range view.Quotas() {
 		if prefix(q.Prefix) {

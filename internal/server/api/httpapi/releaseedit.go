@@ -36,7 +36,7 @@ func (s releases) edit(r *request, f release.Folder) (none release.Result, err e
 		return f.Publish(r.Context(), p)
 	}
 	// The store would reject such changes only after the last stage.
-	err = cmp.Or(checkSize(p.Changes, s.api.options.RequestBytesMax-commandBytes), r.checkQuotas(s.api.backend.View(), p.Changes, true))
+	err = cmp.Or(checkSize(p.Changes, int(s.api.gate.Requests().MaxRequestBytes)-commandBytes), r.checkQuotas(s.api.backend.View(), p.Changes, true))
 	if err != nil {
 		return none, err
 	}

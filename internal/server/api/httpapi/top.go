@@ -63,7 +63,7 @@ func (mon *monitor) topBelow(ctx context.Context, prefix string, limit int) (*ap
 }
 
 func (mon *monitor) emptyTop(seconds int) *apiclient.Top {
-	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, mon.gate.Limits().QuotaBytes)}
+	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, mon.gate.Requests().Quota())}
 	top.Bytes, _ = mon.backend.Size()
 	return top
 }

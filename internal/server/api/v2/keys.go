@@ -262,7 +262,7 @@ func (h *Handler) write(ctx context.Context, method string, q *request) reply {
 	if err == nil {
 		out, err = h.gate.Writes.ProposeTree(ctx, &change)
 	}
-	if err == nil && h.options.MarkDirectories && method != http.MethodDelete && !q.noMarkers {
+	if err == nil && h.gate.Requests().V2MarkDirectories && method != http.MethodDelete && !q.noMarkers {
 		err = h.gate.Writes.MarkDirectories(ctx, out.Change.Node)
 	}
 	h.counts.of(change.Op).count(err)

@@ -47,8 +47,6 @@ type Options struct {
 	Members   pb.ClusterServer
 	Passwords *login.Passwords
 	Logger    *slog.Logger
-
-	MarkDirectories bool // see gate.Writes.MarkDirectories
 }
 
 // Handler serves all paths below /v2.

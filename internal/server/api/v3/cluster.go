@@ -45,10 +45,10 @@ func (s cluster) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.Mem
 
 // add adds a member. kind is MemberAdd for a voter or learner; WitnessAdd and ReplicaAdd always add a learner.
 func (s cluster) add(ctx context.Context, kind state.Kind, urls []string, learner bool) (*pb.MemberAddResponse, error) {
-	if kind == state.MemberAdd && learner && s.backend.View().Learners() >= uint64(s.gate.Limits().LearnersMax) {
+	if kind == state.MemberAdd && learner && s.backend.View().Learners() >= uint64(s.gate.Requests().MaxLearners) {
 		return nil, fault.TooManyLearners
 	}
-	if s.options.StrictReconfig && kind != state.ReplicaAdd { // a read replica never affects the quorum
+	if s.gate.Requests().StrictReconfigCheck && kind != state.ReplicaAdd { // a read replica never affects the quorum
 		if err := s.health().mayAdd(learner); err != nil {
 			return nil, err
 		}
@@ -56,7 +56,7 @@ func (s cluster) add(ctx context.Context, kind state.Kind, urls []string, learne
 	m, vote := &commandpb.MemberAddRequest{ID: newMemberID(), PeerURLs: urls, IsLearner: learner}, memberinfo.Voter
 	if learner {
 		vote = memberinfo.Learner
-		m.LearnersMax = proto.Uint64(uint64(s.gate.Limits().LearnersMax)) // only MemberAdd checks it
+		m.LearnersMax = proto.Uint64(uint64(s.gate.Requests().MaxLearners)) // only MemberAdd checks it
 	}
 	return configure[*pb.MemberAddResponse](ctx, s.server, kind, m, memberinfo.Change{Member: state.MemberID(m.ID), Vote: vote})
 }
@@ -70,7 +70,7 @@ func (s cluster) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*
 	if !ok {
 		return nil, fault.MemberNotFound
 	}
-	if s.options.StrictReconfig && !m.Learner {
+	if s.gate.Requests().StrictReconfigCheck && !m.Learner {
 		if err := s.health().mayRemove(id); err != nil {
 			return nil, err
 		}
@@ -109,7 +109,7 @@ func (s cluster) promote(ctx context.Context, id state.MemberID) (*pb.MemberProm
 	if err := s.backend.CaughtUp(ctx, id); err != nil {
 		return nil, err
 	}
-	if s.options.StrictReconfig {
+	if s.gate.Requests().StrictReconfigCheck {
 		if err := s.health().mayPromote(); err != nil {
 			return nil, err
 		}

@@ -72,7 +72,7 @@ func (s *server) readRange(ctx context.Context, view *state.View, r *pb.RangeReq
 }
 
 func (s *server) checkTxn(r *pb.TxnRequest) error {
-	return state.CheckTxn(r, s.gate.Limits().TxnOpsMax)
+	return state.CheckTxn(r, s.gate.Requests().MaxTxnOps)
 }
 
 // txnNeeds returns what a transaction needs: one that only reads is not proposed.

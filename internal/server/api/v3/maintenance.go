@@ -32,7 +32,7 @@ func (s maintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusRespo
 		StorageVersion:   s.clusterVersion(view),
 		DbSize:           total,
 		DbSizeInUse:      used,
-		DbSizeQuota:      max(0, s.gate.Limits().QuotaBytes),
+		DbSizeQuota:      max(0, s.gate.Requests().Quota()),
 		Leader:           uint64(now.Leader),
 		RaftIndex:        uint64(now.Committed),
 		RaftTerm:         uint64(now.Term),

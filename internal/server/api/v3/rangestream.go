@@ -43,7 +43,7 @@ const firstPieceKeys = 10
 
 // sendPieces sends a list in pieces, which together equal the response of Range.
 func (s kv) sendPieces(stream grpc.ServerStream, list gate.List) error {
-	bytesMax := min(gate.ListPieceBytes, s.options.RequestBytesMax)
+	bytesMax := min(gate.ListPieceBytes, int(s.gate.Requests().MaxRequestBytes))
 	var message rpc.Messages
 	var piece []byte // a RangeResponse
 	for keysMax := simhook.Apply(simhook.RangePiece, firstPieceKeys); ; keysMax = min(2*keysMax, bytesMax) {

@@ -78,9 +78,7 @@ type Backend interface {
 type Options struct {
 	Queues queuepb.QueuesServer
 
-	RequestBytesMax  int
 	ResponseBytesMax int  // size at which a watch response is split, if the watcher requests fragments
-	StrictReconfig   bool // refuse changes of the members that endanger the quorum
 	PeersUseTLS      bool // refuse peer URLs without TLS
 	LocalPeersClear  bool // exempt loopback URLs from PeersUseTLS
 	LeaseSecondsMin  int64
