@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/logging"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
+	"github.com/kvorum/kvorum/internal/server/startup"
 	"github.com/kvorum/kvorum/internal/system/certificate"
 	"github.com/kvorum/kvorum/internal/system/configerr"
 	"github.com/kvorum/kvorum/internal/system/datadir"
@@ -25,8 +26,11 @@ import (
 )
 
 // The check before a restart runs the preparation of a start (preflight.go). The later steps of a start create files or serve
-// sockets, so a rehearsal tries each of them without keeping anything. A start does not rehearse: if a rehearsal is wrong, that
-// must not stop a server. TestCheck_PredictsTheStart compares the two for each setting.
+// sockets, so a rehearsal tries each of them without keeping anything. Where such a step has a choice, a pure function makes it
+// (planCA, listenAddresses): the start executes the result, and the rehearsal only validates it.
+//
+// A start does not rehearse: if a rehearsal is wrong, that must not stop a server. TestCheck_PredictsTheStart compares the two for
+// each setting.
 
 // Check returns what would go wrong in a start with o.Settings on this machine. It changes nothing, and a member may be running.
 func (o Options) Check(ctx context.Context) configerr.Found {
@@ -151,30 +155,24 @@ func (r rehearsal) issuedCredentials() error {
 	return err
 }
 
-// clusterCA checks the source from which openIssuer would take the CA.
+// clusterCA validates the source from which the start would take the CA.
 func (r rehearsal) clusterCA() error {
+	if r.start == nil {
+		return nil
+	}
 	s := r.settings
-	if r.start == nil || (!s.PeerTLS.Cluster && !s.ClientTLS.Cluster) || s.Witness {
-		return nil
-	}
-	id := r.start.Identity
-	_, err := certificate.OpenAuthority(certificate.Dir(r.start.Dir))
-	switch isMissing := errors.Is(err, fs.ErrNotExist); {
-	case isMissing && s.PeerTLS.ByDefault && !r.isNew() && !id.Certified && !id.Restored && !s.ClientTLS.Cluster: // it uses no TLS
-		return nil
-	case s.AuthorityFile != "" && (isMissing || r.isNew()):
-		if !r.mayRead(s.AuthorityFile) {
-			return nil
-		}
-		_, err = certificate.ReadAuthority(s.AuthorityFile)
+	switch plan := planCA(s, r.start.Identity, readCertificates(certificate.Dir(r.start.Dir)), time.Now()); {
+	case plan.source == fileCA && r.mayRead(s.AuthorityFile):
+		_, err := certificate.ReadAuthority(s.AuthorityFile)
 		return prefixed("--authority-file", err)
-	case isMissing && s.JoinToken != "" && !id.Restored:
-		_, err = certificate.ParseJoinToken(s.JoinToken)
-		return prefixed("--join-token", err)
-	case isMissing && (id.Restored || !id.Certified):
+	case r.start.Action == startup.Rejoin: // the start takes the members and the token from the request to rejoin
 		return nil
+	case plan.source == joinedCA:
+		_, err := certificate.ParseJoinToken(s.JoinToken)
+		return prefixed("--join-token", err)
+	default:
+		return prefixed("certificates of the cluster", plan.err)
 	}
-	return prefixed("certificates of the cluster", err)
 }
 
 func (r rehearsal) discoveryFiles() error {

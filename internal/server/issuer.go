@@ -37,51 +37,36 @@ type issuer struct {
 // openIssuer returns the issuer for the cluster's CA, or nil if the settings name
 // certificates for all ports. A member that joins gets the CA from the cluster.
 func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, p *ports, log *slog.Logger) (*issuer, error) {
-	dir, hasData := certificate.Dir(s.DataDir), id != bootstrap.Identity{}
-	opened, err := certificate.OpenAuthority(dir)
-	missing := errors.Is(err, fs.ErrNotExist)
-	if missing && s.PeerTLS.ByDefault && hasData && !id.Certified && !id.Restored {
+	dir := certificate.Dir(s.DataDir)
+	stored := readCertificates(dir)
+	plan := planCA(s, id, stored, time.Now())
+	if plan.clearPeers {
 		log.Warn("peer connections do not use TLS, because this member was bootstrapped before that was the default")
 		s.PeerTLS.Cluster = false
 		s.ListenPeerURLs, s.InitialAdvertisePeerURLs = clearText(s.ListenPeerURLs), clearText(s.InitialAdvertisePeerURLs)
 	}
-	if !s.PeerTLS.Cluster && !s.ClientTLS.Cluster {
-		return nil, nil
+	if plan.ignoredToken {
+		log.Warn("this member does not join, because it has data of another cluster than the join token: to "+
+			"join, stop it, run the command that 'kvorum join-token --rejoin' prints on a member, and start it "+
+			"again", "data-dir", s.DataDir)
 	}
-	_, noWitness := certificate.OpenWitness(dir)
-	keyless := s.Witness && noWitness == nil
-	if keyless && (hasData || s.AuthorityFile == "") {
-		missing, err = !id.Started && !id.Removed, nil
-	} else if s.AuthorityFile != "" && (missing || !hasData) {
-		missing, err = false, storeCAFile(dir, s.AuthorityFile, opened)
-	} else if token, _ := certificate.ParseJoinToken(s.JoinToken); err == nil && !opened.IsNamedBy(token) {
-		// The stored CA may be left from an attempt to bootstrap or join another cluster, or the
-		// token may name a former CA.
-		missing = !hasData && !(opened.Rotated() && s.JoinToken != "" && token.Expired(time.Now()))
-		if hasData && s.JoinToken != "" && !id.Restored && !opened.Rotated() {
-			log.Warn("this member does not join, because it has data of another cluster than the join token: to "+
-				"join, stop it, run the command that 'kvorum join-token --rejoin' prints on a member, and start it "+
-				"again", "data-dir", s.DataDir)
+	err := plan.err
+	switch plan.source {
+	case noCA:
+		if err == nil {
+			return nil, nil
 		}
-	}
-	switch {
-	case !missing:
-	case id.Restored: // a restored member starts a new cluster, even if it still has its old --join flags
+	case fileCA:
+		err = storeCAFile(dir, s.AuthorityFile, stored.ca)
+	case newCA:
 		_, err = certificate.CreateAuthority(dir, time.Now())
-	case s.Witness && (keyless || s.JoinToken != ""):
+	case witnessCertificate:
 		err = awaitCertificates(ctx, s, p, func() error { return enrollWitness(ctx, s, id, enrollOptions(s, p.dial, log)) })
-	case s.JoinToken != "":
+	case joinedCA:
 		err = awaitCertificates(ctx, s, p, func() error {
 			_, err := bootstrap.Enroll(ctx, enrollOptions(s, p.dial, log))
 			return err
 		})
-	case id.Certified:
-		err = fmt.Errorf("restore the file from a copy or another member: %w", err)
-	case len(s.Join) > 0:
-		err = errors.New("--join requires --join-token, since the members use TLS: run the command that 'kvorum " +
-			"join-token' prints on one of them, with --rejoin if this member has run before")
-	default:
-		_, err = certificate.CreateAuthority(dir, time.Now())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("certificates of the cluster: %w", err)

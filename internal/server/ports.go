@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
@@ -71,34 +70,24 @@ func (p *ports) of(s *config.Server) (clients, peers, http, metrics portSettings
 		portSettings{"--listen-metrics-urls", s.ListenMetricsURLs, s.ClientTLS, &p.metrics}
 }
 
-// reserve opens the TCP sockets, and returns the errors. Unix sockets are opened when they are first needed, because the
-// start may create their directory. The DNS port is only tested, because it could not reject queries.
-func (p *ports) reserve(ctx context.Context, s *config.Server) (errs []error) {
+// reserve opens the TCP sockets. Unix sockets are opened when they are first needed, because the start may create their
+// directory. The DNS port is only tested, because it could not reject queries.
+func (p *ports) reserve(ctx context.Context, s *config.Server) error {
 	clients, peers, http, metrics := p.of(s)
 	for _, port := range []portSettings{clients, peers, http, metrics} {
-		urls := slices.DeleteFunc(slices.Clone(port.urls), func(u url.URL) bool { return strings.HasPrefix(u.Scheme, "unix") })
-		if len(urls) == 0 {
-			continue
+		for _, a := range port.addresses() {
+			if a.network != "tcp" {
+				continue
+			}
+			if err := a.bind(ctx, *s, port.sockets); err != nil {
+				return nameFlag(err, a.flag)
+			}
 		}
-		if hasCertificate(port.tls) { // The certificate may not exist yet, and Listen rejects https without one.
-			urls = clearText(urls)
-		}
-		l, err := listen.Listen(ctx, urls, socketOptions(s, port.sockets))
-		if err != nil {
-			errs = append(errs, nameFlag(err, port.flag))
-			continue
-		}
-		l.Close()
 	}
-	copied := *s
-	dns, err := listenForDNS(&copied)
-	if err != nil {
-		return append(errs, err)
+	if dns := dnsAddresses(s); dns != nil {
+		return dns[0].bind(ctx, *s, nil)
 	}
-	if dns != nil {
-		dns.Close()
-	}
-	return errs
+	return nil
 }
 
 func socketOptions(s *config.Server, sockets *socket.Pool) listen.Options {

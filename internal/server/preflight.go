@@ -168,7 +168,8 @@ func CheckConversion(
 ) (c etcdimport.Checked, err error) {
 	s := *settings
 	s.ConvertEtcdData = true
-	if err := cmp.Or((&preparation{settings: &s}).prepare(new(metric.Registry), discardLog)...); err != nil {
+	r := rehearsal{preparation: preparation{settings: &s}}
+	if err := cmp.Or(r.prepare(new(metric.Registry), discardLog)...); err != nil {
 		return c, err
 	}
 	dial, cleanUp, err := checkDialer(s)
@@ -180,12 +181,12 @@ func CheckConversion(
 	if err != nil {
 		return c, err
 	}
-	var p ports
-	defer p.close()
-	errs := slices.DeleteFunc(p.reserve(ctx, &s), func(err error) bool {
-		return c.Running && errors.Is(err, syscall.EADDRINUSE)
-	})
-	return c, cmp.Or(errs...)
+	for a, err := range r.portErrors(ctx, nil) {
+		if !c.Running || !errors.Is(err, syscall.EADDRINUSE) {
+			return c, nameFlag(err, a.flag)
+		}
+	}
+	return c, nil
 }
 
 // checkDialer returns a dialer for peer URLs that writes nothing to the data directory.

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -27,7 +26,7 @@ func (s *Server) planStart(ctx context.Context, start *bootstrap.Start) (*bootst
 		return start, nil
 	}
 	s.warnOfOtherNames()
-	if err := cmp.Or(s.ports.reserve(ctx, s.Settings)...); err != nil || start.Action != startup.Convert {
+	if err := s.ports.reserve(ctx, s.Settings); err != nil || start.Action != startup.Convert {
 		return start, err
 	}
 	if err := s.convertEtcdData(ctx); err != nil {
