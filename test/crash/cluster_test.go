@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -21,7 +20,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/wait"
@@ -337,123 +335,6 @@ func TestKilledMember_LosesNothing(t *testing.T) {
 		keys = append(keys, a.key)
 	}
 	c.wantKeys(keys)
-}
-
-func TestMember_CanBeReplaced(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := newCluster(t, 3, steadyFlags)
-	ctx := t.Context()
-	put := func(n int) { t.Helper(); c.put(n, 1000) }
-	put(50)
-
-	// A member that was away for long receives a snapshot.
-	lead := c.leader()
-	away := c.others(lead)[0]
-	c.kill(away)
-	put(200)
-	c.start(away, "new")
-	away.ready(t, away.client)
-	c.wantEqual()
-	if !strings.Contains(away.output.String(), "received snapshot") {
-		t.Error("it caught up without a snapshot")
-	}
-	if left, err := os.ReadDir(receivedDir(away)); err != nil || len(left) > 0 {
-		t.Errorf("left of the snapshot: %v, %v", left, err)
-	}
-
-	// A removed leader answers, transfers its leadership and ends.
-	id := c.status(lead).Header.MemberId
-	if _, err := lead.client.MemberRemove(ctx, id); err != nil {
-		t.Fatalf("remove the leader: %v", err)
-	}
-	if code := lead.code(t); code != 0 {
-		t.Errorf("the removed member ended with %d:\n%s", code, lead.output)
-	}
-	if text := lead.output.String(); !strings.Contains(text, "stopped: this member was removed from the cluster") {
-		t.Errorf("the log does not state why it ended:\n%s", text)
-	}
-	put(10)
-	c.start(lead, "existing")
-	if code := lead.code(t); code != 1 || !strings.Contains(lead.output.String(), "was removed from the cluster and cannot return") {
-		t.Errorf("a removed member that starts again ended with %d:\n%s", code, lead.output)
-	}
-
-	// A new member replaces it, first as a learner.
-	next := c.newMember()
-	added, err := c.c.MemberAddAsLearner(ctx, []string{next.url})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.c.MemberPromote(ctx, added.Member.ID); !refusedWith(err, fault.LearnerNotReady) {
-		t.Errorf("promoted before it started: %v", err)
-	}
-	c.members = slices.DeleteFunc(c.members, func(m *clusterMember) bool { return m == lead })
-	c.start(next, "existing")
-	c.await("the learner to serve", func() bool {
-		return strings.Contains(next.output.String(), "ready to serve client requests")
-	})
-	if err := insist(t, func() error { _, err := next.client.Get(ctx, "key0"); return err }); !refusedWith(err, fault.LearnerUnsupported) {
-		t.Errorf("a learner answered: %v", err)
-	}
-	// Through a follower, which has to ask the leader.
-	c.await("the learner to be promoted", func() bool {
-		_, err := away.client.MemberPromote(ctx, added.Member.ID)
-		if err != nil && !refusedWith(err, fault.LearnerNotReady) && !unanswered(err) {
-			t.Fatal(err)
-		}
-		return err == nil
-	})
-	next.ready(t, next.client)
-	put(10)
-	c.wantEqual()
-	list := next.list(t)
-	if len(list) != 3 {
-		t.Fatalf("members %v", list)
-	}
-	for _, m := range list {
-		if m.IsLearner || m.Name == "" || m.ID == id {
-			t.Errorf("member %v", m)
-		}
-	}
-
-	// A member without its data directory has lost its votes.
-	c.kill(next)
-	if err := os.RemoveAll(next.dir); err != nil {
-		t.Fatal(err)
-	}
-	c.start(next, "existing")
-	if code := next.code(t); code != 1 || !strings.Contains(next.output.String(), "has run before, but the data directory is empty") {
-		t.Errorf("it ended with %d:\n%s", code, next.output)
-	}
-}
-
-func TestLeadership_IsTransferred(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, steadyFlags)
-	ctx := t.Context()
-	lead := c.leader()
-	before := c.status(lead)
-
-	// On request, to the named member.
-	to := c.others(lead)[0]
-	if _, err := lead.client.MoveLeader(ctx, c.status(to).Header.MemberId); err != nil {
-		t.Fatal(err)
-	}
-	if s := c.status(to); s.Leader != s.Header.MemberId || s.RaftTerm != before.RaftTerm+1 {
-		t.Errorf("after moving it: %v", s)
-	}
-	if _, err := lead.client.MoveLeader(ctx, c.status(to).Header.MemberId); !refusedWith(err, fault.NotLeader) {
-		t.Errorf("moved by one that does not lead: %v", err)
-	}
-
-	// And by a leader that stops.
-	c.stop(to)
-	now := c.status(c.leader())
-	if !to.hurried() && (now.RaftTerm != before.RaftTerm+2 || !strings.Contains(to.output.String(), "transferred leadership")) {
-		t.Errorf("term %d before, then %d\n%s", before.RaftTerm+1, now.RaftTerm, to.output)
-	}
-	c.put(1, 1)
 }
 
 // refusedWith reports whether a client was refused with f.

@@ -5,6 +5,9 @@
 // slow. No acknowledged write may be lost, every fault must be reported in one
 // clear line, and a refused start must change nothing.
 //
+// A test belongs here only if it needs signals, the kernel, a real disk or another program, or a command that opens a
+// server's files. The others run on virtual time, mostly in package members.
+//
 // The full tier has one case for each kind of fault. The campaign adds the matrices, the long variants, and the tests that
 // check times, which do not run beside others.
 //

@@ -3,7 +3,6 @@
 package crash
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -27,35 +26,6 @@ func (c *cluster) lineage(m *clusterMember) (l lineage.Lineage) {
 	return l
 }
 
-func (c *cluster) removeAt(at, m *clusterMember) {
-	c.t.Helper()
-	if err := insist(c.t, func() error {
-		_, err := at.client.MemberRemove(c.t.Context(), m.id)
-		return err
-	}); err != nil {
-		c.t.Fatal(err)
-	}
-}
-
-func TestHistory_IsRenewedByForceNewCluster(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := newCluster(t, 2, clusterFlags)
-	m := c.members[0]
-	c.put(3, 10)
-	before := c.lineage(m)
-	c.awaitFormat()
-	c.kill(c.members[1])
-	c.kill(m)
-	m.flags = []string{"--force-new-cluster"}
-	c.start(m, "new")
-	m.ready(t, m.client)
-	c.await("a new history", func() bool { return c.lineage(m).ID != before.ID })
-	if shared, _ := c.lineage(m).Shares(before.ID); shared != c.status(m).Header.Revision {
-		t.Errorf("the histories share revision %d of %d", shared, c.status(m).Header.Revision)
-	}
-}
-
 // awaitFormat waits until the history ID is confirmed, which needs the newest format.
 func (c *cluster) awaitFormat() {
 	c.t.Helper()
@@ -64,33 +34,6 @@ func (c *cluster) awaitFormat() {
 			return strings.Contains(m.output.String(), "committed the history ID")
 		})
 	})
-}
-
-// The manual of etcd replaces a member like this: remove it, add it, delete member/ and start it as an existing one.
-func TestEtcdScript_ReplacesAMember(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := newCluster(t, 3, clusterFlags)
-	c.put(10, 10)
-	m, other := c.members[2], c.members[0]
-	c.removeAt(other, m)
-	m.code(t)
-	if err := insist(t, func() error {
-		_, err := other.client.MemberAdd(t.Context(), []string{m.url})
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.RemoveAll(filepath.Join(m.dir, "member")); err != nil {
-		t.Fatal(err)
-	}
-	c.start(m, "existing")
-	former := m.id
-	c.ready()
-	if m.id == former {
-		t.Error("the member has kept its ID")
-	}
-	c.wantEqual()
 }
 
 // Servers with the same settings have the same cluster ID.

@@ -3,25 +3,16 @@
 package crash
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/network"
 )
@@ -47,135 +38,6 @@ func (c *cluster) put(n, bytes int) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-	}
-}
-
-// TestQuorumLoss_IsTemporary stops the majority. Requests that need it time out
-// with etcd's error, others succeed, and everything works again when the
-// majority is back.
-func TestQuorumLoss_IsTemporary(t *testing.T) {
-	testenv.Campaign(t)
-	t.Parallel()
-	c := newCluster(t, 3, clusterFlags)
-	c.put(1, 10)
-	last := c.members[0]
-	revive := c.killed(c.others(last)...)
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	defer cancel()
-	c.await("the last member to lose its leader", func() bool { return c.status(last).Leader == 0 })
-
-	// Without the retries of clientv3, which hide the server's errors.
-	conn := last.plainConn(t)
-	kv := pb.NewKVClient(conn)
-	key := []byte("key0")
-	asks := map[string]func() error{
-		"get": func() error { _, err := kv.Range(ctx, &pb.RangeRequest{Key: key}); return err },
-		"put": func() error { _, err := kv.Put(ctx, &pb.PutRequest{Key: key}); return err },
-		"delete": func() error {
-			_, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
-			return err
-		},
-		"member list": func() error {
-			_, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
-			return err
-		},
-	}
-	var asked sync.WaitGroup
-	for name, ask := range asks {
-		asked.Go(func() {
-			err := ask()
-			if status.Code(err) != codes.Unavailable || status.Convert(err).Message() != fault.Timeout.Text {
-				t.Errorf("%s without a quorum: %v", name, err)
-			}
-		})
-	}
-	answered := make(chan struct{})
-	go func() {
-		asked.Wait()
-		close(answered)
-	}()
-	for waiting := true; waiting; {
-		r, err := last.client.Get(ctx, "key0", clientv3.WithSerializable())
-		if err != nil || len(r.Kvs) != 1 {
-			t.Fatalf("a serializable read: %v, %v", r, err)
-		}
-		list, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
-		if err != nil || len(list.Members) != 3 {
-			t.Fatalf("members as known here: %v, %v", list, err)
-		}
-		select {
-		case <-answered:
-			waiting = false
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-
-	revive()
-	for name, ask := range asks {
-		c.await(name+" to succeed again", func() bool { return ask() == nil })
-	}
-	c.ready()
-	c.wantEqual()
-}
-
-// TestRollingRestart_ServesClients restarts one member after the other. A
-// client that retries is served within a short time.
-func TestRollingRestart_ServesClients(t *testing.T) {
-	testenv.Campaign(t)
-	t.Parallel()
-	c := newCluster(t, 3, clusterFlags)
-	ctx, stop := context.WithCancel(t.Context())
-	type result struct {
-		requests, repeated int
-		longest            time.Duration
-		err                error
-	}
-	done := make(chan result, 1)
-	var answered atomic.Int64
-	go func() {
-		var r result
-		for ctx.Err() == nil && r.err == nil {
-			key := fmt.Sprintf("key%06d", r.requests)
-			began := time.Now()
-			for again := true; again; {
-				one, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-				_, err := c.c.Put(one, key, key)
-				cancel()
-				if again = err != nil; again {
-					r.repeated++
-				}
-				if took := time.Since(began); again && took > timeout {
-					r.err = fmt.Errorf("%s: %w", key, err)
-					break
-				}
-			}
-			r.requests++
-			answered.Add(1)
-			r.longest = max(r.longest, time.Since(began))
-		}
-		done <- r
-	}()
-	for _, m := range c.members {
-		before := answered.Load()
-		c.await("work", func() bool { return answered.Load() > before+50 })
-		c.stop(m)
-		c.start(m, "new")
-		m.ready(t, m.client)
-	}
-	stop()
-	r := <-done
-	if r.err != nil {
-		t.Error(r.err)
-	}
-	t.Logf("%d requests, %d repeated, the longest took %v", r.requests, r.repeated, r.longest)
-	c.wantEqual()
-	var there *clientv3.GetResponse
-	err := insist(t, func() (err error) {
-		there, err = c.c.Get(t.Context(), "key", clientv3.WithPrefix(), clientv3.WithCountOnly())
-		return err
-	})
-	if err != nil || there.Count != int64(r.requests) {
-		t.Errorf("%v keys of %d are there, %v", there, r.requests, err)
 	}
 }
 

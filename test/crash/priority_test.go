@@ -35,43 +35,6 @@ func preferring(t *testing.T, flags []string, prepare func(*clusterMember)) (*cl
 	return c, first
 }
 
-// TestMoveLeader_OutranksPriority moves leadership away by hand. Without that order it would be back after four seconds.
-func TestMoveLeader_OutranksPriority(t *testing.T) {
-	testenv.Campaign(t)
-	t.Parallel()
-	move := func(t *testing.T, c *cluster, first *clusterMember) {
-		second := c.members[1]
-		if _, err := first.client.MoveLeader(t.Context(), second.id); err != nil {
-			t.Fatal(err)
-		}
-		term := c.status(first).RaftTerm
-		for began := time.Now(); time.Since(began) < 7*time.Second; time.Sleep(100 * time.Millisecond) {
-			if now := c.status(first); now.RaftTerm != term || now.Leader != second.id {
-				t.Fatalf("%s does not lead after %v\n%s%s", second.name, time.Since(began), first.output, second.output)
-			}
-		}
-	}
-	t.Run("recorded", func(t *testing.T) {
-		t.Parallel()
-		c, first := preferring(t, steadyFlags, func(*clusterMember) {})
-		c.awaitFormat()
-		move(t, c, first)
-	})
-	// The first format cannot record the order, and it remains until every member has started.
-	t.Run("in the first format", func(t *testing.T) {
-		t.Parallel()
-		c := &cluster{t: t, flags: steadyFlags}
-		first, second, _ := c.newMember(), c.newMember(), c.newMember()
-		first.flags = append(first.flags, "--leader-priority=1")
-		c.start(first, "new")
-		c.start(second, "new")
-		c.members = c.members[:2]
-		c.ready()
-		wait.For(t, "the preferred member to lead", func() bool { return first.leads(t.Context()) })
-		move(t, c, first)
-	})
-}
-
 // TestHangingDisk_MovesLeadershipOnce freezes the file system of the leader. Another member takes over, and leadership
 // does not return before the disk works. Meanwhile the member collects garbage and serves reads.
 func TestHangingDisk_MovesLeadershipOnce(t *testing.T) {

@@ -5,13 +5,10 @@ package crash
 import (
 	"context"
 	"net"
-	"os"
-	"strings"
 	"testing"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/consensus/peer"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
@@ -51,46 +48,4 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 	c.kill(victim)
 	c.start(victim, "new")
 	victim.ready(t, victim.client)
-}
-
-// While a member is away, it is removed, and all others that it knows are replaced at their addresses. It joins again.
-func TestRemoval_AfterTheOthersWereReplaced(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := &cluster{t: t}
-	first, second, away, fourth := c.newMember(), c.newMember(), c.newMember(), c.newMember()
-	auto := []string{"--join=" + strings.Join([]string{first.peer, second.peer, away.peer}, ","), "--initial-cluster-state=auto", "--strict-reconfig-check=false"}
-	run := func(all ...*clusterMember) {
-		t.Helper()
-		for _, m := range all {
-			c.join(m, auto...)
-		}
-		for _, m := range all {
-			c.awaitLog(m, "ready to serve client requests")
-		}
-	}
-	run(first, second, away)
-	former := c.status(away).Header.MemberId
-	away.ready(t, away.client) // it has applied all promotions, and flushes them when it stops
-	c.stop(away)
-	if err := insist(t, func() error { _, err := first.client.MemberRemove(t.Context(), former); return err }); err != nil && !refusedWith(err, fault.MemberNotFound) {
-		t.Fatal(err)
-	}
-	run(fourth) // so that a majority is left without each of the others
-	for _, m := range []*clusterMember{first, second} {
-		c.kill(m)
-		if err := os.RemoveAll(m.dir); err != nil {
-			t.Fatal(err)
-		}
-		run(m)
-	}
-
-	c.join(away, auto...)
-	if code := away.code(t); code != 1 || !strings.Contains(away.output.String(), "when it is started again, it joins as a new one") {
-		t.Fatalf("the removed member ended with %d:\n%s", code, away.output)
-	}
-	run(away)
-	if id := c.status(away).Header.MemberId; id == former {
-		t.Error("it has its former ID")
-	}
 }

@@ -7,15 +7,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/miekg/dns"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -87,107 +84,6 @@ func (c *cluster) dnsAddress(m *clusterMember) string {
 	return address
 }
 
-// wantFresh writes at a voter and expects each write in the replica's next linearizable read, and in its watch.
-func wantFresh(t *testing.T, voter, replica *clientv3.Client, events clientv3.WatchChan, values ...string) {
-	t.Helper()
-	for _, value := range values {
-		succeeds(t, "put", func() error { _, err := voter.Put(t.Context(), "fresh", value); return err })
-		var got *clientv3.GetResponse
-		succeeds(t, "get", func() (err error) { got, err = replica.Get(t.Context(), "fresh"); return err })
-		if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != value {
-			t.Fatalf("the replica returns %v, want %q", got.Kvs, value)
-		}
-		for seen := false; !seen; { // a retried put may cause two events
-			select {
-			case r, open := <-events:
-				if !open || r.Err() != nil {
-					t.Fatalf("the watch ended: %v", r.Err())
-				}
-				for _, e := range r.Events {
-					seen = seen || string(e.Kv.Value) == value
-				}
-			case <-time.After(timeout):
-				t.Fatalf("the watch does not report %q", value)
-			}
-		}
-	}
-}
-
-func TestReplica_ServesEverythingWithoutAVote(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := newCluster(t, 3, slices.Concat(clusterFlags, []string{"--enable-v2=true"}))
-	ctx, voters := t.Context(), slices.Clone(c.members)
-	r := c.addReplica()
-	small := c.addReplica("--quota-backend-bytes=1") // although --max-learners is 1
-
-	events := r.client.Watch(ctx, "fresh", clientv3.WithRev(1))
-	wantFresh(t, c.c, r.client, events, strings.Fields("a b c d e f g h i j")...)
-	var lease *clientv3.LeaseGrantResponse
-	succeeds(t, "grant", func() (err error) { lease, err = r.client.Grant(ctx, 600); return err })
-	succeeds(t, "put", func() error { _, err := r.client.Put(ctx, "k", "v", clientv3.WithLease(lease.ID)); return err })
-	succeeds(t, "keep-alive", func() error { _, err := r.client.KeepAliveOnce(ctx, lease.ID); return err })
-	c.putV2(r, "two", "2")
-	c.awaitHTTP(r, "GET /v2/keys/two?quorum=true", http.StatusOK, `"value":"2"`)
-	c.awaitHTTP(r, "POST /api/v1/locks/report?ttl=1", http.StatusOK, "token")
-	c.awaitHTTP(r, "GET /readyz", http.StatusOK, "ok")
-	c.awaitHTTP(r, "GET /metrics", http.StatusOK, "kvorum_server_is_replica 1")
-
-	// Its quota stops only its own writes.
-	err := insist(t, func() error { _, err := small.client.Put(ctx, "k", "v"); return err })
-	if !refusedWith(err, fault.NoSpace) {
-		t.Errorf("a put beyond the replica's quota: %v", err)
-	}
-	c.put(1, 1)
-
-	// It never votes or leads.
-	err = insist(t, func() error { _, err := c.c.MemberPromote(ctx, r.id); return err })
-	if status.Convert(err).Message() != fault.ReplicaPromotion.Text {
-		t.Errorf("promote: %v", err)
-	}
-	c.await("a rejected transfer of leadership", func() bool {
-		_, err := c.leader().client.MoveLeader(ctx, r.id)
-		if err == nil {
-			t.Fatal("leadership moved to the replica")
-		}
-		return refusedWith(err, fault.BadTransferee)
-	})
-	synced := client(t, voters[0].addr)
-	succeeds(t, "sync", func() error { return synced.Sync(ctx) })
-	if got := synced.Endpoints(); len(got) != len(voters) {
-		t.Errorf("auto-sync uses %v", got)
-	}
-
-	// A failed replica is no failure of the cluster, and two of three voters remain a quorum.
-	c.kill(small)
-	c.await("a healthy status", func() bool {
-		out, err := exec.Command(kvorum, "status", "--exit-code", "--dial-timeout=1s", "--endpoints="+r.addr,
-			"-w", "json").Output()
-		return strings.Contains(string(out), `"role":"replica"`) && err == nil
-	})
-	c.kill(c.leader())
-	wantFresh(t, c.c, r.client, events, "after the leader's failure")
-
-	// It leaves room for a learner, and ends when it is removed.
-	learner := newSite(t).peer
-	succeeds(t, "add a learner", func() error {
-		_, err := c.c.MemberAddAsLearner(ctx, []string{"http://" + learner})
-		if refusedWith(err, fault.PeerURLExists) || refusedWith(err, fault.TooManyLearners) && len(r.list(t)) == 6 {
-			return nil // an earlier attempt has succeeded
-		}
-		return err
-	})
-	succeeds(t, "remove", func() error {
-		if _, err := c.c.MemberRemove(ctx, r.id); !refusedWith(err, fault.MemberNotFound) {
-			return err
-		}
-		return nil
-	})
-	if code := r.code(t); code != 0 {
-		t.Errorf("the removed replica ended with %d:\n%s", code, r.output)
-	}
-}
-
 // A replica that is cut off stops serving, also after a restart, because it does not learn of revoked rights.
 func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	testenv.Campaign(t)
@@ -204,8 +100,9 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 
 	var poll *http.Response
 	c.await("a v2 wait", func() bool {
-		var err error
-		if poll, err = r.openV2(ctx, "GET", "keys/never?wait=true", ""); err != nil {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.site.url()+"/v2/keys/never?wait=true", nil)
+		must(t, err)
+		if poll, err = http.DefaultClient.Do(request); err != nil {
 			return false
 		}
 		body := poll.Body

@@ -1,3 +1,3 @@
-// Package members tests what clients see of members that fail, join or are replaced: calls that a member hands back, learners,
-// spares, standbys, certificates, tokens and the verdict on the cluster.
+// Package members tests how members join, leave and are replaced, and what clients see of members that fail: lost quorums, leases,
+// calls that a member hands back, learners, replicas, spares, standbys, certificates, tokens and the verdict on the cluster.
 package members

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/system/resolve"
@@ -157,6 +158,32 @@ func (c *Cluster) AwaitFormat() {
 func (c *Cluster) Leader() *Member {
 	c.t.Helper()
 	return harness.AwaitLeader(c.t, c.Members, (*Member).leads)
+}
+
+// AwaitEqual waits until all running members have the same revision and keys, and requires that none has an alarm. It uses no login.
+func (c *Cluster) AwaitEqual() {
+	c.t.Helper()
+	var running []pb.MaintenanceClient
+	for _, m := range c.Members {
+		if m.Running() {
+			conn := m.User().Conn()
+			defer conn.Close()
+			running = append(running, pb.NewMaintenanceClient(conn))
+		}
+	}
+	ctx := Within(c.t)
+	wait.For(c.t, "equal members", func() bool {
+		states := map[string]bool{}
+		for _, m := range running {
+			r, err := m.HashKV(ctx, new(pb.HashKVRequest))
+			Must(c.t, err)
+			states[fmt.Sprint(r.Header.Revision, r.Hash)] = true
+		}
+		return len(states) == 1
+	})
+	if r, err := running[0].Alarm(ctx, new(pb.AlarmRequest)); err != nil || len(r.Alarms) > 0 {
+		c.t.Errorf("alarms: %v, %v", r, err)
+	}
 }
 
 // RestartLeader stops the leader in order, and starts it again. If it has run the last release, it still does.

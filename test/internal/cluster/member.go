@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/kvorum/kvorum/internal/protocol/followpb"
@@ -28,6 +29,7 @@ type Member struct {
 	identity        harness.Member
 	runsLastRelease bool
 	mayBeRemoved    atomic.Bool
+	mayFail         atomic.Bool
 }
 
 // Add adds a member that has not started. Without a flag such as --join, it will bootstrap a cluster of its own.
@@ -92,6 +94,57 @@ func (m *Member) BootstrapAgain() {
 
 // ExpectRemoval allows the member to stop by itself without an error, as it does after its removal.
 func (m *Member) ExpectRemoval() { m.mayBeRemoved.Store(true) }
+
+// AwaitRemoval waits until the member has stopped because of its removal. ExpectRemoval must precede the removal.
+func (m *Member) AwaitRemoval() {
+	m.c.t.Helper()
+	m.awaitEnd(false, "stopped: this member was removed from the cluster")
+	m.mayBeRemoved.Store(false)
+}
+
+// ExpectFailure allows the member to end with an error, until AwaitFailure returns.
+func (m *Member) ExpectFailure() { m.mayFail.Store(true) }
+
+// AwaitFailure waits until the member has ended with an error that contains all these words.
+func (m *Member) AwaitFailure(words ...string) {
+	m.c.t.Helper()
+	m.awaitEnd(true, words...)
+	m.mayFail.Store(false)
+}
+
+// FailsToStart launches the member, which must end with an error that contains all these words.
+func (m *Member) FailsToStart(words ...string) {
+	m.c.t.Helper()
+	m.ExpectFailure()
+	m.Launch()
+	m.AwaitFailure(words...)
+}
+
+func (m *Member) awaitEnd(withError bool, words ...string) {
+	m.c.t.Helper()
+	wait.For(m.c.t, m.Name+" to end", func() bool { return !m.Running() })
+	m.Kill() // on virtual time, that closes its sockets
+	if m.run.failed() != withError {
+		m.c.t.Fatalf("%s has ended with an error: %t, want %t:\n%s", m.Name, !withError, withError, m.run.log())
+	}
+	m.AwaitLog(words...)
+}
+
+// Status returns the status that the member reports to an anonymous user.
+func (m *Member) Status() *pb.StatusResponse {
+	m.c.t.Helper()
+	conn := m.User().Conn()
+	defer conn.Close()
+	r, err := pb.NewMaintenanceClient(conn).Status(Within(m.c.t), new(pb.StatusRequest))
+	Must(m.c.t, err)
+	return r
+}
+
+// ID returns the ID of a running member.
+func (m *Member) ID() uint64 {
+	m.c.t.Helper()
+	return m.Status().Header.MemberId
+}
 
 // CutOff separates the member from the others until heal is called. Clients still reach it. It requires virtual time.
 func (m *Member) CutOff() (heal func()) {

@@ -192,6 +192,7 @@ func (s *Server) PeakMiB() int {
 func (p *process) probe(ctx context.Context) error { return p.serves(ctx) }
 func (p *process) stop()                           { p.Stop() }
 func (p *process) kill()                           { p.Kill() }
+func (p *process) failed() bool                    { return !p.ProcessState.Success() }
 func (p *process) log() string                     { return p.Log.String() }
 func (p *process) pid() int                        { return p.Process.Pid }
 

@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -37,6 +39,9 @@ type run interface {
 	// These return when the server has ended.
 	stop()
 	kill()
+
+	// failed reports whether the server, which has ended, returned an error.
+	failed() bool
 
 	freeze() (thaw func())
 	log() string
@@ -93,6 +98,23 @@ func (s *Server) Log() string {
 		return ""
 	}
 	return s.logged + s.run.log()
+}
+
+// AwaitLog waits until the latest run has logged a line with all these words.
+func (s *Server) AwaitLog(words ...string) {
+	s.c.t.Helper()
+	wait.For(s.c.t, fmt.Sprintf("%s to log %q", s.Name, words), func() bool {
+		ended := !s.Running()
+		for line := range strings.Lines(s.run.log()) {
+			if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
+				return true
+			}
+		}
+		if ended {
+			s.c.t.Fatalf("%s has ended without logging %q:\n%s", s.Name, words, s.run.log())
+		}
+		return false
+	})
 }
 
 // User returns an anonymous user who has this server as the only endpoint.

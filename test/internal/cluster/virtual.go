@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -82,6 +83,7 @@ type virtualRun struct {
 	out     output
 
 	exited         <-chan struct{}
+	err            error // with which a member has ended by itself; set before exited is closed
 	ready          func(context.Context) error
 	shutDown, halt func() // both may return before the end
 }
@@ -98,7 +100,11 @@ func (b *virtualTime) launchMember(m *Member) run {
 	server, err := virtual.Start(context.Background(), virtual.Options{
 		Flags: append([]string{"--unsafe-no-fsync"}, m.Flags...), Sockets: r.sockets, Logger: logger,
 		Failed: func(err error) {
-			if err != nil || !m.mayBeRemoved.Load() {
+			r.err = err
+			switch {
+			case err != nil && m.mayFail.Load():
+				fmt.Fprintln(io.MultiWriter(t.Output(), &r.out), err) // as the program would
+			case err != nil || !m.mayBeRemoved.Load():
 				t.Errorf("%s has ended: %v", m.Name, err)
 			}
 		},
@@ -154,6 +160,7 @@ func (b *virtualTime) launchProxy(p *Proxy) run {
 func (r *virtualRun) Exited() <-chan struct{}         { return r.exited }
 func (r *virtualRun) probe(ctx context.Context) error { return r.ready(ctx) }
 func (r *virtualRun) freeze() (thaw func())           { return r.host.Freeze() }
+func (r *virtualRun) failed() bool                    { return r.err != nil }
 func (r *virtualRun) log() string                     { return r.out.String() }
 func (r *virtualRun) pid() int                        { return 0 }
 
