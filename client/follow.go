@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
@@ -187,7 +188,7 @@ func (f *Folder[T]) startFromCache(ctx context.Context) bool {
 	cached, err := f.cache.load()
 	if err == nil {
 		// The cache is also the last resort after the context of Follow has ended.
-		ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(f.options.ApplyTimeout, release.DefaultApplyTimeout))
+		ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(f.options.ApplyTimeout, subscriber.DefaultApplyTimeout))
 		defer cancel()
 		err = f.applyLocked(ctx, cached.Keys)
 	}
@@ -205,7 +206,7 @@ const deniedInterval = 5 * time.Second
 func (f *Folder[T]) run(ctx context.Context, c *Client) {
 	source := release.Folder{Store: c.conn.Store, Prefix: f.prefix, Timeout: c.conn.Timeout, MayRead: c.mayRead(f.prefix)}
 	machine := release.Machine{Name: f.options.Machine, Tags: f.options.Tags, Target: filepath.Base(os.Args[0]) + " " + f.prefix}
-	handler := release.Handler{
+	handler := subscriber.Handler{
 		Apply: f.apply, ApplyTimeout: f.options.ApplyTimeout, Accepted: f.save,
 		Health: f.options.Health, HealthTimeout: f.options.HealthTimeout,
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
@@ -221,7 +222,7 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 	}
 	for {
 		handler.Kept = f.kept
-		err := source.Follow(ctx, machine, handler)
+		err := subscriber.Follow(ctx, source, machine, handler)
 		f.start(err)
 		if ctx.Err() == nil && f.value.Load() != nil {
 			f.failed(f.explain(err))

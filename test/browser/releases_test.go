@@ -15,18 +15,20 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
-func shopOf(c *clientv3.Client) release.Folder {
-	return release.Folder{Store: kvstore.NewStore(c.ActiveConnection()), Prefix: "/shop/", Timeout: time.Minute}
+func shopOf(c *clientv3.Client) publisher.Folder {
+	return publisher.Folder{Store: kvstore.NewStore(c.ActiveConnection()), Prefix: "/shop/", Timeout: time.Minute}
 }
 
 // addRelease publishes a release of /shop/ that adds a key.
 func addRelease(t *testing.T, c *clientv3.Client, name, message string, stages ...release.Stage) error {
 	now, err := c.Get(t.Context(), "/shop/")
 	if err == nil {
-		_, err = shopOf(c).Publish(t.Context(), release.Proposal{
+		_, err = shopOf(c).Publish(t.Context(), publisher.Proposal{
 			Changes: []plan.Change{{Key: "/shop/" + name, Value: []byte("value of " + name)}}, Revision: now.Header.Revision,
 			Author: "ci", Message: message, Stages: stages, Limit: time.Minute,
 		})
@@ -65,7 +67,7 @@ func TestReleases_CompareAbortAndRollBack(t *testing.T) {
 	p.address("#/machines")
 	p.sees("3 of 3 configurations current.")
 	p.click("(release 2)")
-	stages, err := release.ParseStages("2,100%", time.Hour)
+	stages, err := publisher.ParseStages("2,100%", time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +116,7 @@ func TestReleases_SaveRecordsOneOrWarns(t *testing.T) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
-		_ = shopOf(c).Follow(t.Context(), release.Machine{Name: "web1"}, release.Handler{Apply: func(_ context.Context, content release.Content) error {
+		_ = subscriber.Follow(t.Context(), shopOf(c).Folder, release.Machine{Name: "web1"}, subscriber.Handler{Apply: func(_ context.Context, content release.Content) error {
 			if string(content.Keys["colour"]) == "mauve" {
 				return errors.New("unknown colour")
 			}
@@ -176,7 +178,9 @@ func TestReleases_TryAnEditOnOneMachine(t *testing.T) {
 			}
 			return nil
 		}
-		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, release.Handler{Apply: apply}) })
+		running.Go(func() {
+			_ = subscriber.Follow(t.Context(), shopOf(c).Folder, release.Machine{Name: name}, subscriber.Handler{Apply: apply})
+		})
 	}
 	wantOnlyOnWeb2 := func(value string) {
 		t.Helper()

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -19,8 +20,8 @@ func followShop(t *testing.T, c *clientv3.Client) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	for _, name := range []string{"web1", "web2", "web3"} {
-		accept := release.Handler{Apply: func(context.Context, release.Content) error { return nil }}
-		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, accept) })
+		accept := subscriber.Handler{Apply: func(context.Context, release.Content) error { return nil }}
+		running.Go(func() { _ = subscriber.Follow(t.Context(), shopOf(c).Folder, release.Machine{Name: name}, accept) })
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -55,7 +56,9 @@ func TestStages_OfAFolderApplyToEachChangeAndArePictured(t *testing.T) {
 			}
 			return nil
 		}
-		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, release.Handler{Apply: apply}) })
+		running.Go(func() {
+			_ = subscriber.Follow(t.Context(), shopOf(c).Folder, release.Machine{Name: name}, subscriber.Handler{Apply: apply})
+		})
 	}
 	p := open(t, cluster.Endpoints()[0], "#/machines")
 	p.sees("4 of 4 configurations current.")

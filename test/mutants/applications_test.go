@@ -232,61 +232,61 @@ var applicationMutants = []mutant{
 	{
 		name: "a plan from before another release is published",
 		like: "machines get a combination that nobody has reviewed",
-		file: "internal/feature/release/publish.go",
+		file: "internal/feature/release/publisher/publish.go",
 		edits: []string{
 			`b.headRevision > p.Revision`,
 			`false`,
 		},
-		foundBy: []suite{{"internal/feature/release", "^TestPublish_RejectsAPlanFromBeforeAnotherRelease$"}},
+		foundBy: []suite{{"internal/feature/release/publisher", "^TestPublish_RejectsAPlanFromBeforeAnotherRelease$"}},
 	},
 	{
 		name: "an interrupt ends a promotion",
 		like: "the folder keeps a part of a release",
-		file: "internal/feature/release/publish.go",
+		file: "internal/feature/release/publisher/publish.go",
 		edits: []string{
 			`p.write(context.WithoutCancel(ctx),`,
 			`p.write(ctx,`,
 		},
-		foundBy: []suite{{"internal/feature/release", "^TestPublish_FinishesWritingTheFolderAfterAnInterrupt$"}},
+		foundBy: []suite{{"internal/feature/release/publisher", "^TestPublish_FinishesWritingTheFolderAfterAnInterrupt$"}},
 	},
 	{
 		name: "the author is not checked after the last stage",
 		like: "a deleted user promotes a release",
-		file: "internal/feature/release/publish.go",
+		file: "internal/feature/release/publisher/publish.go",
 		edits: []string{
 			`err = cmp.Or(p.authorize(), err); `,
 			``,
 		},
-		foundBy: []suite{{"internal/feature/release", "^TestPublish_ChecksItsAuthorAfterTheLastStage$"}},
+		foundBy: []suite{{"internal/feature/release/publisher", "^TestPublish_ChecksItsAuthorAfterTheLastStage$"}},
 	},
 	{
 		name: "failed releases displace the previous one",
 		like: "no rollback is possible after many retries",
-		file: "internal/feature/release/retention.go",
+		file: "internal/feature/release/publisher/retention.go",
 		edits: []string{
 			`&& number != l.records[l.Current].Previous`,
 			``,
 		},
-		foundBy: []suite{{"internal/feature/release", "^TestRollback_ReachesThePreviousReleaseAfterManyFailures$"}},
+		foundBy: []suite{{"internal/feature/release/publisher", "^TestRollback_ReachesThePreviousReleaseAfterManyFailures$"}},
 	},
 	{
 		name: "a stage without machines passes",
 		like: "draining the canary sends an untested release to all machines",
-		file: "internal/feature/release/stager.go",
+		file: "internal/feature/release/publisher/stager.go",
 		edits: []string{
 			`selected == 0`,
 			`selected < 0`,
 		},
-		foundBy: []suite{{"internal/feature/release", "^TestRollout_FailsIfAllItsMachinesAreDrained$"}},
+		foundBy: []suite{{"internal/feature/release/publisher", "^TestRollout_FailsIfAllItsMachinesAreDrained$"}},
 	},
 	{
 		name: "each health check of a candidate has a grace",
 		like: "a service that keeps crashing confirms its release",
-		file: "internal/feature/release/health.go",
+		file: "internal/feature/release/subscriber/health.go",
 		edits: []string{
 			`s.IsCandidate() && t.hasPassed`,
 			`false`,
 		},
-		foundBy: []suite{{"internal/feature/release", "^TestRollout_GrantsNoGraceAfterACheckHasPassed$"}},
+		foundBy: []suite{{"internal/feature/release/publisher", "^TestRollout_GrantsNoGraceAfterACheckHasPassed$"}},
 	},
 }

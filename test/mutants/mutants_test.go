@@ -84,7 +84,7 @@ var coreMutants = []mutant{
 	{
 		name: "an edit does not end a rollout",
 		like: "later stages take an emergency edit back",
-		file: "internal/feature/release/stager.go",
+		file: "internal/feature/release/publisher/stager.go",
 		edits: []string{
 			`isPlanned && !u.Reset {`,
 			`isPlanned && false {`,
@@ -104,7 +104,7 @@ var coreMutants = []mutant{
 	{
 		name: "RO6: a restart goes unnoticed",
 		like: "a candidate that crashes its program is promoted",
-		file: "internal/feature/release/subject.go",
+		file: "internal/feature/release/publisher/subject.go",
 		edits: []string{
 			`case m.Writer == before:`,
 			`case true:`,
@@ -114,7 +114,7 @@ var coreMutants = []mutant{
 	{
 		name: "a retry forgets the machine that has failed",
 		like: "each retry of a bad release stops another machine",
-		file: "internal/feature/release/preview.go",
+		file: "internal/feature/release/publisher/preview.go",
 		edits: []string{
 			`last, isRetry := l.lastAttempt(changes)`,
 			`last, isRetry := l.lastAttempt("")`,
@@ -124,7 +124,7 @@ var coreMutants = []mutant{
 	{
 		name: "Health has no time limit",
 		like: "a program keeps a candidate whose health check hangs",
-		file: "internal/feature/release/follow.go",
+		file: "internal/feature/release/subscriber/follow.go",
 		edits: []string{
 			`t.Health, t.HealthTimeout = p.checkHealth,`,
 			`t.Health, t.HealthTimeout = func(context.Context) error { return h.Health(ctx) },`,
@@ -134,7 +134,7 @@ var coreMutants = []mutant{
 	{
 		name: "an empty store counts as a deletion",
 		like: "programs fall back to their defaults when the store is replaced",
-		file: "internal/feature/release/follow.go",
+		file: "internal/feature/release/subscriber/follow.go",
 		edits: []string{
 			`lineage.UnknownSource); keep {`,
 			`lineage.UnknownSource); keep && false {`,
@@ -144,7 +144,7 @@ var coreMutants = []mutant{
 	{
 		name: "no confirmation follows the observation",
 		like: "a release that hangs after its first health check reaches the next stage",
-		file: "internal/feature/release/stager.go",
+		file: "internal/feature/release/publisher/stager.go",
 		edits: []string{
 			`isCutShort := s.mustRepeat(s.progress)`,
 			`isCutShort := s.mustRepeat(s.progress); if !isCutShort { return nil }`,

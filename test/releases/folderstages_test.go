@@ -13,6 +13,8 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -25,7 +27,7 @@ type shop struct {
 func startShop(t *testing.T, c *cluster.Cluster) *shop {
 	s := &shop{User: c.User()}
 	s.WithInput("pool: 10").Run("apply /c/ -m first")
-	f := release.Folder{Store: kvstore.NewStore(c.Store().ActiveConnection()), Prefix: "/c/", Timeout: time.Minute}
+	f := publisher.Folder{Store: kvstore.NewStore(c.Store().ActiveConnection()), Prefix: "/c/", Timeout: time.Minute}
 	for _, name := range []string{"web1", "web2"} {
 		apply := func(_ context.Context, content release.Content) error {
 			s.received.Store(name+" "+string(content.Keys["pool"]), true)
@@ -35,7 +37,7 @@ func startShop(t *testing.T, c *cluster.Cluster) *shop {
 			return nil
 		}
 		t.Cleanup(cluster.KeepRunning(t, name, func(ctx context.Context) error {
-			return f.Follow(ctx, release.Machine{Name: name}, release.Handler{Apply: apply})
+			return subscriber.Follow(ctx, f.Folder, release.Machine{Name: name}, subscriber.Handler{Apply: apply})
 		}))
 	}
 	time.Sleep(2 * time.Second)

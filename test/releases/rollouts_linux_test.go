@@ -17,6 +17,8 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
@@ -151,8 +153,8 @@ func (f *fleet) applyAndKill(c *clientv3.Client, directive, victim string, step 
 func BenchmarkRollout(b *testing.B) {
 	const size = 1000
 	members := cluster.Start(b, cluster.Options{Members: 3}).Members
-	connect := func(i int) release.Folder {
-		return release.Folder{Store: kvstore.NewStore(members[i%3].User().Conn()), Prefix: "/web/", Timeout: 10 * time.Second}
+	connect := func(i int) publisher.Folder {
+		return publisher.Folder{Store: kvstore.NewStore(members[i%3].User().Conn()), Prefix: "/web/", Timeout: 10 * time.Second}
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -166,13 +168,13 @@ func BenchmarkRollout(b *testing.B) {
 		})
 	}
 	for i := range size {
-		f, accept := connect(i), release.Handler{Apply: func(context.Context, release.Content) error { return nil }}
-		running.Go(func() { _ = f.Follow(ctx, release.Machine{Name: fmt.Sprint("web", i)}, accept) })
+		f, accept := connect(i), subscriber.Handler{Apply: func(context.Context, release.Content) error { return nil }}
+		running.Go(func() { _ = subscriber.Follow(ctx, f.Folder, release.Machine{Name: fmt.Sprint("web", i)}, accept) })
 		if started := i + 1; started%100 == 0 {
 			awaitMachines(started)
 		}
 	}
-	stages, err := release.ParseStages("1,25%,100%", 0)
+	stages, err := publisher.ParseStages("1,25%,100%", 0)
 	must(b, err)
 	slowest := make([]time.Duration, len(stages))
 	for i := 0; b.Loop(); i++ {
@@ -180,10 +182,10 @@ func BenchmarkRollout(b *testing.B) {
 		now, err := f.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(f.Prefix)})
 		must(b, err)
 		began, applied := time.Now(), 0
-		_, err = f.Publish(ctx, release.Proposal{
+		_, err = f.Publish(ctx, publisher.Proposal{
 			Changes: []plan.Change{{Key: fmt.Sprint(f.Prefix, i), Value: []byte("value")}}, Revision: now.Header.Revision,
 			Message: "benchmark", Stages: stages, Limit: time.Minute,
-			Progress: func(p release.Progress) {
+			Progress: func(p publisher.Progress) {
 				applied, _ = p.Count()
 				if p.IsConfirmed() {
 					slowest[p.Stage-1], began = max(slowest[p.Stage-1], time.Since(began)), time.Now()

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/connect/cluster"
-	recipe "github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/system/simhook"
 )
@@ -165,7 +165,7 @@ func (w *world) unfinishedRelease(prefix string) int64 {
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
-	folder := recipe.Folder{Store: cluster.Of(w.observer.Etcd()).Store, Prefix: prefix, Timeout: requestTimeout}
+	folder := publisher.Folder{Store: cluster.Of(w.observer.Etcd()).Store, Prefix: prefix, Timeout: requestTimeout}
 	if list, err := folder.List(ctx); err == nil && list.Unfinished {
 		return list.Current
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/tenure"
 	recipe "github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/shell"
 	"github.com/kvorum/kvorum/test/internal/model"
@@ -330,8 +331,8 @@ func (p *process) followAs(ctx context.Context, machine, target string) error {
 		return p.service.load(next)
 	}
 	folder := recipe.Folder{Store: cluster.Of(c.Etcd()).Store, Prefix: folderPrefix, Timeout: cluster.DefaultTimeout}
-	return folder.Follow(ctx, recipe.Machine{Name: p.w.reportName(machine), Target: target},
-		recipe.Handler{Apply: apply, Health: p.service.check, HealthTimeout: healthTimeout})
+	return subscriber.Follow(ctx, folder, recipe.Machine{Name: p.w.reportName(machine), Target: target},
+		subscriber.Handler{Apply: apply, Health: p.service.check, HealthTimeout: healthTimeout})
 }
 
 // awaitStall blocks a callback while its machine is stalled. It returns false if ctx ends.

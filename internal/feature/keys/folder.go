@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/poll"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/feature/route/longpoll"
 )
@@ -43,15 +44,15 @@ func (m Module) pollFolder(r *route.Request) (_ any, err error) {
 	if prefix == "" {
 		return nil, errNoPrefix
 	}
-	poll := longpoll.Poll{Key: prefix, End: clientv3.GetPrefixRangeEnd(prefix)}
-	if poll.Since, poll.Wait, err = r.LongPoll(); err != nil {
+	p := longpoll.Poll{Key: prefix, End: clientv3.GetPrefixRangeEnd(prefix)}
+	if p.Since, p.Wait, err = r.LongPoll(); err != nil {
 		return nil, err
 	}
 	hadKeys, err := r.Bool("had_keys")
 	if err != nil {
 		return nil, err
 	}
-	fields, revision, err := m.awaitFolder(r, poll, hadKeys)
+	fields, revision, err := m.awaitFolder(r, p, hadKeys)
 	if err != nil {
 		return nil, explainSize(err)
 	}
@@ -64,18 +65,18 @@ var emptyFolder = encodeFolder("", nil)
 
 // awaitFolder is Polls.Do, but withholds the empty folder of a store that has replaced the client's. It then waits for keys for
 // the rest of the time, so that a client that repeats the poll at once causes no load.
-func (m Module) awaitFolder(r *route.Request, poll longpoll.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
-	deadline := time.Now().Add(poll.Wait)
-	fields, revision, err = m.polls.Do(r.Context(), r.Store, poll)
-	if err != nil || poll.Since == 0 || !bytes.Equal(fields, emptyFolder) {
+func (m Module) awaitFolder(r *route.Request, p longpoll.Poll, hadKeys bool) (fields []byte, revision int64, err error) {
+	deadline := time.Now().Add(p.Wait)
+	fields, revision, err = m.polls.Do(r.Context(), r.Store, p)
+	if err != nil || p.Since == 0 || !bytes.Equal(fields, emptyFolder) {
 		return fields, revision, err
 	}
-	lost := release.Folder{Store: r.Store, Prefix: poll.Key, Timeout: storeTimeout}.CheckEmpty(r.Context(), poll.Since, hadKeys)
+	lost := poll.CheckEmpty(r.Context(), release.Folder{Store: r.Store, Prefix: p.Key, Timeout: storeTimeout}, p.Since, hadKeys)
 	if !errors.As(lost, new(*kvstore.Error)) {
 		return fields, revision, lost
 	}
-	poll.Since, poll.Wait = revision, max(0, time.Until(deadline))
-	fields, revision, err = m.polls.Do(r.Context(), r.Store, poll)
+	p.Since, p.Wait = revision, max(0, time.Until(deadline))
+	fields, revision, err = m.polls.Do(r.Context(), r.Store, p)
 	if err == nil && bytes.Equal(fields, emptyFolder) {
 		err = lost
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/poll"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/feature/route/longpoll"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
@@ -25,7 +25,7 @@ import (
 // Module is a route.Module.
 type Module struct {
 	polls         *longpoll.Polls[[]byte]
-	machines      *release.Polls
+	machines      *poll.Polls
 	valueBytesMax int64
 	namespace     string
 }
@@ -33,7 +33,7 @@ type Module struct {
 // New returns the module of a host.
 func New(host route.Host) Module {
 	return Module{
-		longpoll.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax),
+		longpoll.NewPolls(host, folderBytesMax, encodeFolder), poll.NewPolls(host, folderBytesMax),
 		int64(host.RequestBytesMax), host.Namespace,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/poll"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/feature/route/siblings"
 )
@@ -70,7 +71,7 @@ func (m Module) pollAsMachine(r *route.Request) (any, error) {
 	if !r.Params.Has("wait") {
 		wait = time.Minute
 	}
-	content, err := m.machines.Do(r.Context(), f, release.Poll{
+	content, err := m.machines.Do(r.Context(), f, poll.Poll{
 		Machine: machine, Version: r.Params.Get("version"), Error: failure, Broken: broken, Wait: wait,
 		Process: r.Params.Get("process"), Stopping: stopping, Sibling: sibling, Minimal: r.Header.Get("Prefer") == "return=minimal",
 	})

@@ -8,23 +8,23 @@ import (
 
 // FolderOf returns the folder that a key below Root belongs to, and the prefix of all keys of its releases.
 func FolderOf(key string) (folder, prefix string, ok bool) {
-	folder, _, ok = strings.Cut(strings.TrimPrefix(key, Root), "/"+marker)
-	return folder + "/", Folder{Prefix: folder + "/"}.key(""), ok
+	folder, _, ok = strings.Cut(strings.TrimPrefix(key, Root), "/"+Marker)
+	return folder + "/", Folder{Prefix: folder + "/"}.Key(""), ok
 }
 
 // Abandoned reports whether the publisher of a folder's newest release has disappeared during its rollout, or while it
 // was writing the folder. last returns the last key with a prefix, or nil.
 func Abandoned(folder string, last func(prefix string) *mvccpb.KeyValue) bool {
 	f := Folder{Prefix: folder}
-	if last(f.key(lockKey)) != nil {
+	if last(f.Key(LockKey)) != nil {
 		return false
 	}
-	if head := last(f.key(headKey)); head != nil {
+	if head := last(f.Key(HeadKey)); head != nil {
 		if s, err := stateOf([]*mvccpb.KeyValue{head}, 0); err == nil && len(s.Unwritten) > 0 {
 			return true
 		}
 	}
-	var newest record
-	pair := last(f.key(logKeys))
-	return pair != nil && decode(pair, &newest) == nil && newest.Status == Running
+	var newest Record
+	pair := last(f.Key(LogKeys))
+	return pair != nil && Decode(pair, &newest) == nil && newest.Status == Running
 }

@@ -1,12 +1,10 @@
 package release
 
 import (
-	"fmt"
 	"slices"
-	"time"
 )
 
-// An attempt is what the record of a staged release tells a later rollout of the same changes (RO7). It is stored with
+// An Attempt is what the record of a staged release tells a later rollout of the same changes (RO7). It is stored with
 // the first stage, so that it outlasts a publisher that is killed.
 //
 // A stage prefers healthy machines. If each rollout chose afresh, a pipeline that retries a bad change would therefore break another
@@ -15,7 +13,7 @@ import (
 //
 // That alone would block the changes whenever a suspect is shut down for an unrelated reason. So a suspect without a known failure is
 // excused, and may be replaced after it has left. This is allowed only once (Departed), since the changes may be why it has left.
-type attempt struct {
+type Attempt struct {
 	Changes  string   `json:"changes"`            // the hash of their pages
 	Machines []string `json:"machines,omitempty"` // the suspects; none once the release is promoted
 
@@ -28,69 +26,53 @@ type attempt struct {
 	Departed bool `json:"departed,omitempty"`
 }
 
-const (
-	suspectsMax = 100 // keeps a record small
-
-	// retryWindow is how long a repetition needs the suspects. It covers the retries of a pipeline, and ends because
-	// machines are eventually replaced. Afterwards the suspects are only preferred.
-	retryWindow = 24 * time.Hour
-)
+const suspectsMax = 100 // keeps a record small
 
 // suspect puts machines first among the suspects.
-func (a *attempt) suspect(names []string) {
+func (a *Attempt) suspect(names []string) {
 	others := slices.DeleteFunc(a.Machines, func(name string) bool { return slices.Contains(names, name) })
 	all := slices.Concat(names, others)
 	a.Machines = all[:min(len(all), suspectsMax)]
 }
 
-// begin sets the suspects of an attempt that follows another one, which may be zero, and has a first stage.
-func (a *attempt) begin(last attempt, first []string) {
+// Begin sets the suspects of an attempt that follows another one, which may be zero, and has a first stage.
+func (a *Attempt) Begin(last Attempt, first []string) {
 	if len(except(first, last.Machines)) == 0 { // it replaces none of the earlier ones
 		a.Machines = slices.Clone(last.Machines)
 	}
 	a.Departed = last.Departed || len(except(last.Excused, slices.Concat(first, a.Machines))) > 0
 	a.suspect(first)
 	if !a.Departed {
-		a.Excused = except(a.Machines, last.blamed())
+		a.Excused = except(a.Machines, last.Blamed())
 	}
 }
 
-// fail makes suspects of the machines that have failed. Those of the first stage remain suspects only if it has failed.
-func (a *attempt) fail(p Progress) {
-	culprits := p.culprits()
-	if len(culprits) > 0 && p.Stage > 1 {
+// Fail makes suspects of the machines that have failed. Those of the first stage remain suspects only if it has failed.
+// someLeft says that a machine has stopped in order during the stage.
+func (a *Attempt) Fail(stage int, culprits []string, someLeft bool) {
+	if len(culprits) > 0 && stage > 1 {
 		a.Machines = nil
 	}
 	a.suspect(culprits)
 	a.Excused = slices.DeleteFunc(except(a.Excused, culprits), func(name string) bool { return !slices.Contains(a.Machines, name) })
-	if p.Stage == 1 && slices.ContainsFunc(p.Machines, func(m MachineState) bool { return m.left }) {
+	if stage == 1 && someLeft {
 		a.Departed = true
 	}
 }
 
-func (a attempt) blamed() []string { return except(a.Machines, a.Excused) }
+// Blamed returns the suspects that are not excused.
+func (a Attempt) Blamed() []string { return except(a.Machines, a.Excused) }
 
 func except(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
 }
 
-// lastAttempt returns the newest record that has tried some changes, if any.
-func (l log) lastAttempt(changes string) (record, bool) {
-	for _, number := range l.numbers() {
-		if r := l.records[number]; r.Attempt != nil && r.Attempt.Changes == changes {
+// LastAttempt returns the newest record that has tried some changes, if any.
+func (l Log) LastAttempt(changes string) (Record, bool) {
+	for _, number := range l.Numbers() {
+		if r := l.Records[number]; r.Attempt != nil && r.Attempt.Changes == changes {
 			return r, true
 		}
 	}
-	return record{}, false
-}
-
-// RetryError rejects a rollout that would try the changes of a failed one on another machine.
-type RetryError struct {
-	Release int64 // the failed one
-	Machine string
-}
-
-func (e *RetryError) Error() string {
-	return fmt.Sprintf("release %d has tried the same changes on %.200q without success, and that machine cannot be selected now",
-		e.Release, e.Machine)
+	return Record{}, false
 }

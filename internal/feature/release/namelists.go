@@ -19,14 +19,14 @@ import (
 //
 // state/rollout still names the machines that cannot read lists: pollers, and agents before version 0.8.0.
 
-// listNames is the average length of a name list. A stage with fewer machines has no lists.
-const listNames = 256
+// ListNames is the average length of a name list. A stage with fewer machines has no lists.
+const ListNames = 256
 
 // canariesMax is the largest stage whose machines report at once, without admission slots.
 const canariesMax = 200
 
-// isLarge reports whether the machines of the current stage wait for admission slots.
-func (r *rollout) isLarge() bool {
+// IsLarge reports whether the machines of the current stage wait for admission slots.
+func (r *Rollout) IsLarge() bool {
 	if len(r.Machines) > simhook.Apply(simhook.StageCanaries, canariesMax) {
 		simhook.StageCanaries.Reach()
 		return true
@@ -34,101 +34,50 @@ func (r *rollout) isLarge() bool {
 	return r.NameLists > 0
 }
 
-func (f Folder) listsKey(stage int) string { return f.key(fmt.Sprintf("%s%d/", nameKeys, stage)) }
+// ListsKey returns the prefix of a stage's name lists.
+func (f Folder) ListsKey(stage int) string { return f.Key(fmt.Sprintf("%s%d/", NameKeys, stage)) }
 
-func (f Folder) listKey(stage, list int) string { return fmt.Sprint(f.listsKey(stage), list) }
+// ListKey returns the key of one name list.
+func (f Folder) ListKey(stage, list int) string { return fmt.Sprint(f.ListsKey(stage), list) }
 
-// listOf returns the number of the list in which a name belongs.
-func (r *rollout) listOf(name string) int {
+// ListOf returns the number of the list in which a name belongs.
+func (r *Rollout) ListOf(name string) int {
 	return int(crc32.ChecksumIEEE([]byte(name)) % uint32(r.NameLists))
 }
 
-// writeLists stores the name lists of the current stage, if it needs any.
-func (s *stager) writeLists(ctx context.Context) error {
-	r := &s.rollout
-	if r.NameLists = len(r.Machines) / simhook.Apply(simhook.StageList, listNames); r.NameLists == 0 {
-		return nil
-	}
-	simhook.StageList.Reach()
-	lists := make([][]string, r.NameLists)
-	for _, name := range r.Machines {
-		i := r.listOf(name)
-		lists[i] = append(lists[i], name)
-	}
-	for i, names := range lists {
-		put := txn.Put(s.folder.listKey(r.Stage, i), encode(names), s.lease)
-		if _, err := s.commit(ctx, &pb.TxnRequest{Success: []txn.Op{put}}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// announcement returns the value of state/rollout.
-func (s *stager) announcement() rollout {
-	r := s.rollout
-	if r.NameLists == 0 {
-		return r
-	}
-	r.Machines = []string{}
-	for _, one := range s.subjects {
-		if !one.last.ReadsLists {
-			r.Machines = append(r.Machines, one.last.Machine)
-		}
-	}
-	slices.Sort(r.Machines)
-	r.Machines = slices.Compact(r.Machines)
-	return r
-}
-
-// withAllNames returns a stored rollout as its publisher has it.
-func (f Folder) withAllNames(ctx context.Context, r rollout) (*rollout, error) {
-	if r.NameLists == 0 {
-		return &r, nil
-	}
-	kvs, _, err := f.read(ctx, f.listsKey(r.Stage))
-	if err != nil {
-		return nil, err
-	}
-	r.Machines = nil
-	for _, pair := range kvs {
-		var names []string
-		if err := decode(pair, &names); err != nil {
-			return nil, err
-		}
-		r.Machines = append(r.Machines, names...)
-	}
-	slices.Sort(r.Machines)
-	return &r, nil
-}
-
-// A listing says whether a stage has selected one machine. The zero value concerns no rollout.
-type listing struct {
-	rollout  int64
-	stage    int
-	selected bool
+// A Listing says whether a stage has selected one machine. The zero value concerns no rollout.
+type Listing struct {
+	Rollout  int64
+	Stage    int
+	Selected bool
 }
 
 // answers reports whether the listing holds for the current stage of a rollout.
-func (l listing) answers(r *rollout) bool {
-	return l.rollout == r.ID && (l.selected || l.stage == r.Stage)
+func (l Listing) answers(r *Rollout) bool {
+	return l.Rollout == r.ID && (l.Selected || l.Stage == r.Stage)
 }
 
-// readListing looks a machine up in the name lists. It returns ErrStale if the rollout has ended.
-func (f Folder) readListing(ctx context.Context, r *rollout, machine string) (listing, error) {
+// ReadListing looks a machine up in the name lists. It returns ErrStale if the rollout has ended.
+func (f Folder) ReadListing(ctx context.Context, r *Rollout, machine string) (Listing, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
 	name := services.Line(machine)
-	found, err := f.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(f.listKey(r.Stage, r.listOf(name)))})
+	found, err := f.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(f.ListKey(r.Stage, r.ListOf(name)))})
 	if err != nil {
-		return listing{}, err
+		return Listing{}, err
 	}
 	if txn.First(found).GetLease() != r.ID {
-		return listing{}, ErrStale
+		return Listing{}, ErrStale
 	}
 	var names []string
-	if err := decode(txn.First(found), &names); err != nil {
-		return listing{}, err
+	if err := Decode(txn.First(found), &names); err != nil {
+		return Listing{}, err
 	}
-	return listing{r.ID, r.Stage, contains(names, name)}, nil
+	return Listing{r.ID, r.Stage, ContainsName(names, name)}, nil
+}
+
+// ContainsName reports whether a sorted list has a name.
+func ContainsName(sorted []string, name string) bool {
+	_, found := slices.BinarySearch(sorted, name)
+	return found
 }

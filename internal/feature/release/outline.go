@@ -21,26 +21,28 @@ type Outline struct {
 // outlineKeys lets an outline fit into an extended attribute. Of a larger folder, it has a sample.
 const outlineKeys = 128
 
-func checksumOf(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
+// ChecksumOf returns the checksum by which an outline identifies a key.
+func ChecksumOf(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
 
 func checksumsOf(keys map[string][]byte) []uint32 {
 	sums := make([]uint32, 0, len(keys))
 	for key := range keys {
-		sums = append(sums, checksumOf(key))
+		sums = append(sums, ChecksumOf(key))
 	}
 	slices.Sort(sums)
 	return sums
 }
 
-func outlineOf(lineageID lineage.ID, keys map[string][]byte) Outline {
+// OutlineOf returns the outline of a release that has some keys.
+func OutlineOf(lineageID lineage.ID, keys map[string][]byte) Outline {
 	return Outline{lineageID, slices.Clone(checksumsOf(keys)[:min(len(keys), outlineKeys)])}
 }
 
 // IsZero reports whether the copy is not a release, or has no keys.
 func (o Outline) IsZero() bool { return len(o.Keys) == 0 }
 
-// absentFrom returns the checksums of the outline that belong to none of some keys.
-func (o Outline) absentFrom(keys map[string][]byte) []uint32 {
+// AbsentFrom returns the checksums of the outline that belong to none of some keys.
+func (o Outline) AbsentFrom(keys map[string][]byte) []uint32 {
 	if o.IsZero() {
 		return nil
 	}

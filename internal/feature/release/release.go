@@ -1,10 +1,11 @@
-// Package release records numbered versions of a folder, and rolls them out in stages. It stores them in ordinary keys
-// below Root + FOLDER + ".release/":
+// Package release has what all sides of a release share: the stored records and state, and the decision which content a machine
+// must use. Package publisher records numbered versions of a folder and rolls them out in stages. Packages subscriber and poll deliver
+// them to machines. They are stored in ordinary keys below Root + FOLDER + ".release/":
 //
 //	log/NUMBER     the record of a release, which names the pages of its manifest
 //	data/HASH      a value, or a page of a manifest, named by its SHA-256
 //	lock           the one publisher's last step, on its lease
-//	stages         the folder's own stages, if it has any (folderstages.go)
+//	stages         the folder's own stages, if it has any (publisher/folderstages.go)
 //	state/head     the current release, and its changes until the folder contains them all
 //	state/rollout  the candidate's changes and the selected machines, on the publisher's lease
 //	names/STAGE/N  a part of the selected machines of a large stage, on that lease (namelists.go)
@@ -16,7 +17,7 @@
 //   - A machine is a name under which a program receives configuration, and a target is one thing that it configures, such as a
 //     directory. Each target has a report: a key on a lease, which says what the target has applied (package machines).
 //   - A Go program or the command sync runs a Subscriber, which watches the folder and keeps a copy of it. A poller instead sends long
-//     polls over HTTP, and the server makes the same decisions on its behalf (poll.go).
+//     polls over HTTP, and the server makes the same decisions on its behalf (package poll).
 //
 // # The rollout protocol
 //
@@ -34,7 +35,7 @@
 // Rounds are not enough either, because a report belongs to a name, and the evidence must come from a process. A program
 // that the candidate crashes is restarted, and each new process confirms the round before it dies. A clone with the same
 // name uses the candidate, and its failure is never seen. So the publisher also tracks which process writes each report
-// (subject.go), and a process takes a candidate only while no other contests its report (participant.go). An orderly stop
+// (publisher/subject.go), and a process takes a candidate only while no other contests its report (subscriber/participant.go). An orderly stop
 // deletes the report and a crash does not, so the report's creation revision tells them apart, even if the publisher has
 // missed the events in between.
 //
@@ -52,10 +53,10 @@
 //	     most one machine, and only if it has left without a known failure.
 //	RO8: a machine counts as recovered only by a report that it has made without the candidate.
 //	RO9: in a subfolder that has releases of its own, a release writes only the edits of its document, and a rollback
-//	     undoes only those, and what was released before the subfolder had releases (merge.go).
+//	     undoes only those, and what was released before the subfolder had releases (publisher/merge.go).
 //	RO10: a manual stage passes only by an approval of that stage of that rollout, and a round that follows it.
 //	RO11: unless its caller chooses stages or none, a change is rolled out in the folder's own stages, and one that the
-//	     stages of another folder cover is rejected. Skipping stages creates no exemption (coverage.go). A rollback is immediate.
+//	     stages of another folder cover is rejected. Skipping stages creates no exemption (publisher/coverage.go). A rollback is immediate.
 //
 // docs/decisions/0031-releases.md derives the times.
 package release
@@ -80,69 +81,22 @@ import (
 // Root is the prefix of the releases of all folders.
 const Root = keyspace.Releases
 
+// The names within the releases of a folder.
 const (
-	marker = keyspace.ReleaseMarker // separates the keys of a folder's releases from those of its subfolders
+	Marker = keyspace.ReleaseMarker // separates the keys of a folder's releases from those of its subfolders
 
-	logKeys    = "log/"
-	dataKeys   = "data/"
-	stagesKey  = "stages"
-	nameKeys   = "names/"
-	lockKey    = keyspace.ReleaseLock
-	stateKeys  = keyspace.ReleaseState
-	headKey    = stateKeys + "head"
-	rolloutKey = stateKeys + "rollout"
+	LogKeys    = "log/"
+	DataKeys   = "data/"
+	StagesKey  = "stages"
+	NameKeys   = "names/"
+	LockKey    = keyspace.ReleaseLock
+	StateKeys  = keyspace.ReleaseState
+	HeadKey    = StateKeys + "head"
+	RolloutKey = StateKeys + "rollout"
 )
 
 // Retained is the number of a folder's newest releases that are kept, besides the current one and its predecessor.
 const Retained = 50
-
-// Status says what has become of a release.
-type Status string
-
-// The statuses of a release. Only the first two mean that the folder has had its content.
-const (
-	Released    Status = "released"
-	Drift       Status = "drift" // it records edits that were made outside a release
-	Running     Status = "running"
-	Failed      Status = "failed"
-	Aborted     Status = "aborted"
-	Interrupted Status = "interrupted" // its publisher has disappeared; it is stored as Running
-)
-
-// Release describes one version of a folder.
-type Release struct {
-	Number   int64     `json:"number"`
-	Status   Status    `json:"status" enum:"released,drift,running,failed,aborted,interrupted"`
-	Reason   string    `json:"reason,omitempty" doc:"Why its rollout has ended early."`
-	Time     time.Time `json:"time"`
-	Author   string    `json:"author"`
-	Message  string    `json:"message"`
-	Previous int64     `json:"previous" doc:"The release that was current before it; 0: none."`
-	Restores int64     `json:"restores,omitempty" doc:"For a rollback: the release whose content it has."`
-	Repeats  int64     `json:"repeats,omitempty" doc:"The failed release whose changes it has written without stages."`
-	Keys     int       `json:"keys"`
-	Changes  int       `json:"changes" doc:"The number of keys that differ from the previous release."`
-
-	Stages    string     `json:"stages,omitempty" doc:"The stages of its rollout, with their times."`
-	Tolerate  string     `json:"tolerate,omitempty" doc:"How many machines could be absent from its rollout."`
-	Approvals []Approval `json:"approvals,omitempty" doc:"Of its manual stages."`
-
-	Course []StageCourse `json:"course,omitempty" doc:"The machines and the result of each stage."`
-}
-
-// A record is the value of log/NUMBER.
-type record struct {
-	Release
-	Pages   []blob   `json:"pages"`
-	Attempt *attempt `json:"attempt,omitempty"` // nil without stages
-
-	Observation observation `json:"observation,omitzero"` // the last that a running rollout has begun
-
-	// Without names the subfolders that had releases of their own. The pages still list their keys, but the values are
-	// not stored. Version 0.6.0 would otherwise delete those keys in a rollback; now it fails if their values differ.
-	Without [][]byte     `json:"without,omitempty"`
-	Merge   *mergeRecord `json:"merge,omitempty"` // nil without such subfolders, and before version 0.8.0
-}
 
 // Subject returns the subject of a grant on the releases of a folder and of those below it.
 func Subject(folder string) permission.Subject {
@@ -156,8 +110,8 @@ func CheckFolder(prefix string) error {
 		return kvstore.Invalid("folder", "%q cannot have releases, because they are stored below %s", prefix, Root)
 	case !strings.HasSuffix(prefix, "/"):
 		return kvstore.Invalid("folder", "%.200q must end with a slash", prefix)
-	case strings.Contains(prefix, "/"+marker):
-		return kvstore.Invalid("folder", "%.200q cannot have releases, because the name %s is reserved", prefix, marker)
+	case strings.Contains(prefix, "/"+Marker):
+		return kvstore.Invalid("folder", "%.200q cannot have releases, because the name %s is reserved", prefix, Marker)
 	}
 	return nil
 }
@@ -173,20 +127,22 @@ type Folder struct {
 	MayRead func(ctx context.Context, prefix string) bool
 }
 
-// checkAccess returns the denial that MayRead predicts for the keys of the releases.
-func (f Folder) checkAccess(ctx context.Context) error {
-	if f.MayRead != nil && !f.MayRead(ctx, f.key(stateKeys)) {
+// CheckAccess returns the denial that MayRead predicts for the keys of the releases.
+func (f Folder) CheckAccess(ctx context.Context) error {
+	if f.MayRead != nil && !f.MayRead(ctx, f.Key(StateKeys)) {
 		return rpctypes.ErrPermissionDenied
 	}
 	return nil
 }
 
-func (f Folder) key(name string) string { return Root + f.Prefix + marker + name }
+// Key returns the key, or the prefix, that has a name within the folder's releases.
+func (f Folder) Key(name string) string { return Root + f.Prefix + Marker + name }
 
-func (f Folder) recordKey(number int64) string { return f.key(fmt.Sprintf("%s%010d", logKeys, number)) }
+// RecordKey returns the key of a release's record.
+func (f Folder) RecordKey(number int64) string { return f.Key(fmt.Sprintf("%s%010d", LogKeys, number)) }
 
-// read returns the keys with a prefix, and the revision at which they were read.
-func (f Folder) read(ctx context.Context, prefix string) ([]*mvccpb.KeyValue, int64, error) {
+// Read returns the keys with a prefix, and the revision at which they were read.
+func (f Folder) Read(ctx context.Context, prefix string) ([]*mvccpb.KeyValue, int64, error) {
 	if err := CheckFolder(f.Prefix); err != nil {
 		return nil, 0, err
 	}
@@ -194,7 +150,8 @@ func (f Folder) read(ctx context.Context, prefix string) ([]*mvccpb.KeyValue, in
 	return kvs, header.GetRevision(), err
 }
 
-func encode(value any) []byte {
+// Encode returns the JSON of a value that is stored below Root.
+func Encode(value any) []byte {
 	b, err := json.Marshal(value)
 	if err != nil {
 		panic("release: values always encode: " + err.Error())
@@ -202,9 +159,13 @@ func encode(value any) []byte {
 	return b
 }
 
-func decode(pair *mvccpb.KeyValue, into any) error {
+// Decode parses the JSON of a key below Root. Its error names the key.
+func Decode(pair *mvccpb.KeyValue, into any) error {
 	if err := json.Unmarshal(pair.Value, into); err != nil {
 		return fmt.Errorf("the key %q is damaged; delete it: %w", pair.Key, err)
 	}
 	return nil
 }
+
+// IsDenial reports whether a request has failed for lack of a permission.
+func IsDenial(err error) bool { return kvstore.Is(err, rpctypes.ErrPermissionDenied) }

@@ -3,18 +3,27 @@ package release
 import (
 	"context"
 	"slices"
+	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
-	"github.com/kvorum/kvorum/internal/feature/release/plan"
 )
+
+// Subfolders are names within a folder that end with a slash. They are sorted, and none contains another.
+type Subfolders []string
+
+// Contain reports whether a name is in one of the subfolders.
+func (all Subfolders) Contain(name string) bool {
+	i, found := slices.BinarySearch(all, name)
+	return found || (i > 0 && strings.HasPrefix(name, all[i-1]))
+}
 
 // Subfolders returns the subfolders that have releases of their own, which the folder's releases leave out (RO9). The
 // grant on a folder's releases covers them, and a user with a narrower one finds none.
-func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
+func (f Folder) Subfolders(ctx context.Context) (Subfolders, error) {
 	var names []string
-	err := f.walkSubfolders(ctx, func(inner Folder) (bool, error) {
+	err := f.WalkSubfolders(ctx, func(inner Folder) (bool, error) {
 		own, err := inner.hasOwnReleases(ctx)
 		if own {
 			names = append(names, inner.Prefix[len(f.Prefix):])
@@ -24,8 +33,8 @@ func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
 	return Outermost(names), err
 }
 
-// walkSubfolders visits the subfolders that have keys below Root. If visit returns true, those within that one may be skipped.
-func (f Folder) walkSubfolders(ctx context.Context, visit func(Folder) (skip bool, _ error)) error {
+// WalkSubfolders visits the subfolders that have keys below Root. If visit returns true, those within that one may be skipped.
+func (f Folder) WalkSubfolders(ctx context.Context, visit func(Folder) (skip bool, _ error)) error {
 	if f.MayRead != nil && !f.MayRead(ctx, Root+f.Prefix) {
 		return nil
 	}
@@ -35,7 +44,7 @@ func (f Folder) walkSubfolders(ctx context.Context, visit func(Folder) (skip boo
 		limited, cancel := context.WithTimeout(ctx, f.Timeout)
 		page, err := f.Store.KV.Range(limited, rest)
 		cancel()
-		if err != nil && !isDenial(err) {
+		if err != nil && !IsDenial(err) {
 			return err
 		}
 		first := txn.First(page)
@@ -72,7 +81,7 @@ func (f Folder) hasOwnReleases(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		for _, r := range l.records {
+		for _, r := range l.Records {
 			if r.Status == Released || r.Status == Running {
 				return true, nil
 			}
@@ -81,23 +90,12 @@ func (f Folder) hasOwnReleases(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// leftOut returns the subfolders that a release has left out, together with some more.
-func (r record) leftOut(more plan.Subfolders) plan.Subfolders {
-	return Outermost(append(decodeSubfolders(r.Without), more...))
-}
-
-// encodeSubfolders returns names for a record. They need not be text.
-func encodeSubfolders(names plan.Subfolders) (encoded [][]byte) {
-	for _, name := range names {
-		encoded = append(encoded, []byte(name))
+// Outermost returns the prefixes that do not begin with another one.
+func Outermost(prefixes []string) (outer []string) {
+	for _, prefix := range slices.Sorted(slices.Values(prefixes)) {
+		if len(outer) == 0 || !strings.HasPrefix(prefix, outer[len(outer)-1]) {
+			outer = append(outer, prefix)
+		}
 	}
-	return encoded
-}
-
-func decodeSubfolders(encoded [][]byte) plan.Subfolders {
-	var names []string
-	for _, name := range encoded {
-		names = append(names, string(name))
-	}
-	return Outermost(names)
+	return outer
 }

@@ -123,7 +123,7 @@ func (ss *schemas) reference(t reflect.Type, more []reflect.Type) *schema {
 
 // schemaPrefixes lists the packages whose schemas do not begin with the name of the package. Generated clients contain the names of
 // schemas, so a type that moves to another package needs an entry here.
-var schemaPrefixes = map[string]string{"apiclient": "", "kvstore": ""}
+var schemaPrefixes = map[string]string{"apiclient": "", "kvstore": "", "publisher": "Release"}
 
 // nameOf returns the name of a struct's schema: that of its package, or the entry in schemaPrefixes, followed by its own.
 func nameOf(t reflect.Type) string {

@@ -22,9 +22,9 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/durable"
 )
 
@@ -168,7 +168,7 @@ func apply(
 	c, get, prefix := s.Client, s.Getter(ctx), r.Folder
 	stored, untrimmed := readFolder(a, cmd, c, prefix, 0), doc.Folder
 	var target plan.Target
-	var merged release.Merged
+	var merged publisher.Merged
 	err = stored.withNewest(ctx, func(now plan.Target) (err error) {
 		target = now
 		if doc.History != "" {
@@ -288,14 +288,14 @@ func apply(
 }
 
 // plan returns the changes for a document. Only a release treats subfolders with releases specially.
-func (f applyFlags) plan(ctx context.Context, s *cli.Session, doc folder.Document, target plan.Target) (release.Merged, error) {
+func (f applyFlags) plan(ctx context.Context, s *cli.Session, doc folder.Document, target plan.Target) (publisher.Merged, error) {
 	options := plan.ApplyOptions{Prune: f.prune, Trim: f.trim, Force: f.force, TTLs: plan.TTLs(f.skipTTL)}
 	if f.release.message == "" {
 		planned, err := plan.Apply(doc, target, options)
-		return release.Merged{Applied: planned}, err
+		return publisher.Merged{Applied: planned}, err
 	}
 	merged, err := releasesOf(s, target.Prefix).PlanDocument(ctx, doc, target, options)
-	if errors.As(err, new(*release.MergeError)) {
+	if errors.As(err, new(*publisher.MergeError)) {
 		err = &exit.Failure{
 			Code: exit.Error, Err: err,
 			Hint: "Nothing was changed. Make the two agree once: copy the stored value into the document, or release the document's\n" +
@@ -305,8 +305,8 @@ func (f applyFlags) plan(ctx context.Context, s *cli.Session, doc folder.Documen
 	return merged, err
 }
 
-func (f applyFlags) proposal(target plan.Target, m release.Merged) release.Proposal {
-	return release.Proposal{
+func (f applyFlags) proposal(target plan.Target, m publisher.Merged) publisher.Proposal {
+	return publisher.Proposal{
 		Changes: m.Changes, LeftOut: m.LeftOut, Merge: m.Merge, Revision: target.Revision, Message: f.release.message,
 		Stages: f.release.stages, Limit: cmp.Or(f.wait.limit, defaultWait), Elsewhere: f.release.elsewhere,
 		Tolerance: f.release.tolerance,

@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 )
 
 func approveCommand(a *cli.App) *cobra.Command {
@@ -27,7 +27,7 @@ the command fails if another release is being rolled out.`,
 				return err
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				approved, err := releasesOf(s, r.prefix).Approve(ctx, author(ctx, s), release.Approved{Release: r.numbers[0]})
+				approved, err := releasesOf(s, r.prefix).Approve(ctx, author(ctx, s), publisher.Approved{Release: r.numbers[0]})
 				if err != nil {
 					return err
 				}

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -54,7 +55,7 @@ Without stages, the command shows those of the folder. "none" removes them.`,
 				need = rights.Write
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
-				var own release.FolderStages
+				var own publisher.FolderStages
 				f := releasesOf(s, r.prefix)
 				if len(args) > 1 {
 					own, err = f.SetStages(ctx, p.Stages, p.Tolerance)
@@ -79,8 +80,8 @@ Without stages, the command shows those of the folder. "none" removes them.`,
 
 // shownStages is the result of "release stages".
 type shownStages struct {
-	release.FolderStages
-	release.Reach
+	publisher.FolderStages
+	publisher.Reach
 }
 
 func (s shownStages) print(p *printer.Printer, prefix string) {
@@ -97,7 +98,7 @@ func (s shownStages) print(p *printer.Printer, prefix string) {
 }
 
 // reachOf asks a member if the user may not read the releases of the outer folders. Other servers do not tell.
-func reachOf(ctx context.Context, s *cli.Session, f release.Folder, own release.FolderStages) (release.Reach, error) {
+func reachOf(ctx context.Context, s *cli.Session, f publisher.Folder, own publisher.FolderStages) (publisher.Reach, error) {
 	f.MayRead = s.MayRead(f.Prefix)
 	reach, err := f.Reach(ctx)
 	if err == nil && own.IsZero() && reach.CoveredBy == "" && !f.MayRead(ctx, release.Root) {
@@ -107,9 +108,9 @@ func reachOf(ctx context.Context, s *cli.Session, f release.Folder, own release.
 }
 
 // parseFolderStages returns the stages and the tolerance of at most one argument.
-func parseFolderStages(cmd *cobra.Command, args []string, observe time.Duration, tolerate string) (p release.Proposal, err error) {
+func parseFolderStages(cmd *cobra.Command, args []string, observe time.Duration, tolerate string) (p publisher.Proposal, err error) {
 	fs := cmd.Flags()
-	if len(args) == 0 || args[0] == release.NoStages {
+	if len(args) == 0 || args[0] == publisher.NoStages {
 		if fs.Changed("observe") || fs.Changed("tolerate") {
 			return p, exit.BadArgsf("--observe and --tolerate require stages")
 		}
@@ -118,11 +119,11 @@ func parseFolderStages(cmd *cobra.Command, args []string, observe time.Duration,
 	if observe < 0 {
 		return p, exit.BadArgsf("--observe must not be negative")
 	}
-	if p.Stages, err = release.ParseStages(args[0], observe); err != nil {
+	if p.Stages, err = publisher.ParseStages(args[0], observe); err != nil {
 		return p, exit.BadArgsf("the %w", err)
 	}
 	if fs.Changed("tolerate") {
-		if p.Tolerance, err = release.ParseTolerance(tolerate); err != nil {
+		if p.Tolerance, err = publisher.ParseTolerance(tolerate); err != nil {
 			return p, exit.BadArgsf("--%w", err)
 		}
 	}
@@ -130,7 +131,7 @@ func parseFolderStages(cmd *cobra.Command, args []string, observe time.Duration,
 }
 
 // warnOfEmptyStages only warns, because the machines may not exist yet.
-func warnOfEmptyStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, f release.Folder, p release.Proposal) {
+func warnOfEmptyStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, f publisher.Folder, p publisher.Proposal) {
 	if len(p.Stages) == 0 || !mayReadReports(ctx, s, f.Prefix) {
 		return
 	}
@@ -143,7 +144,7 @@ func warnOfEmptyStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, 
 	}
 }
 
-func describeStages(prefix string, s release.FolderStages) string {
+func describeStages(prefix string, s publisher.FolderStages) string {
 	if s.IsZero() {
 		return fmt.Sprintf("%s has no stages of its own.", printer.Escape(prefix))
 	}
@@ -187,7 +188,7 @@ func sourceTitle(source string) string {
 }
 
 // checkStages says which of the folder's protections apply to a proposal, and rejects one that would bypass stages unasked.
-func (f applyFlags) checkStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal release.Proposal) error {
+func (f applyFlags) checkStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal publisher.Proposal) error {
 	r := f.release
 	if !r.hasChosen {
 		if err := f.checkBypass(ctx, s, proposal); err != nil {
@@ -210,13 +211,13 @@ func (f applyFlags) checkStages(ctx context.Context, cmd *cobra.Command, s *cli.
 	return nil
 }
 
-func (f applyFlags) checkBypass(ctx context.Context, s *cli.Session, proposal release.Proposal) error {
+func (f applyFlags) checkBypass(ctx context.Context, s *cli.Session, proposal publisher.Proposal) error {
 	r := f.release
 	err := r.folder.CheckBypass(ctx, proposal)
 	if err == nil && r.inherited.IsZero() && !f.dryRun && !r.folder.MayRead(ctx, release.Root) {
 		err = askForStages(ctx, s, proposal.Changes)
 	}
-	bypass, ok := errors.AsType[*release.BypassError](err)
+	bypass, ok := errors.AsType[*publisher.BypassError](err)
 	switch {
 	case !ok:
 		return err
@@ -234,22 +235,22 @@ func (f applyFlags) checkBypass(ctx context.Context, s *cli.Session, proposal re
 	return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 }
 
-// askForStages returns a *release.BypassError if stages cover a changed key. A member tells that even to a user without a grant
+// askForStages returns a *publisher.BypassError if stages cover a changed key. A member tells that even to a user without a grant
 // on the releases. Other servers do not, so errors are ignored.
 func askForStages(ctx context.Context, s *cli.Session, changes []plan.Change) error {
-	var owner release.Owner
+	var owner publisher.Owner
 	asked := map[string]bool{} // by folder
 	for _, c := range changes {
 		parent := c.Key[:strings.LastIndexByte(c.Key, '/')+1]
 		if asked[parent] || (owner.Extent != "" && strings.HasPrefix(c.Key, owner.Extent)) {
 			continue
 		}
-		asked[parent], owner = true, release.Owner{}
+		asked[parent], owner = true, publisher.Owner{}
 		if _, err := s.Request(ctx, apiclient.Request{Path: "releases/owner", Query: url.Values{"key": {c.Key}}}, &owner); err != nil {
 			return nil
 		}
 		if owner.Staged {
-			return &release.BypassError{Folder: owner.Folder}
+			return &publisher.BypassError{Folder: owner.Folder}
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 )
 
 // A hider is the flag --hide-values. This file lists everything that a command prints and that can contain a value: the
@@ -60,7 +61,7 @@ func (h hider) syntaxError(err error) error {
 }
 
 // failureReason returns why an earlier rollout has failed, or only on which machines.
-func (h hider) failureReason(f *release.Failure) string {
+func (h hider) failureReason(f *publisher.Failure) string {
 	if h.on {
 		return listMachines(f.Machines) + `: the error is hidden, and "release show" prints it`
 	}
@@ -86,7 +87,7 @@ func (h hider) machineErrors(r *result, err error) (hidden bool) {
 			hide(&failure.Machines[i].Error)
 		}
 	}
-	if failure, ok := errors.AsType[*release.RolloutError](err); ok {
+	if failure, ok := errors.AsType[*publisher.RolloutError](err); ok {
 		if failure.Release.Status != release.Aborted { // that reason names only a user
 			failure.Release.Reason = "the reason is hidden"
 		}

@@ -11,10 +11,11 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 )
 
 func TestHealthHint_IsOmittedOnceTheServiceHasStarted(t *testing.T) {
-	failed := &release.RolloutError{Release: release.Release{Reason: HealthFailure}}
+	failed := &publisher.RolloutError{Release: release.Release{Reason: HealthFailure}}
 	before := healthHint(failed)
 	failed.Progress.ObservedUntil = new(time.Now())
 	if after := healthHint(failed); !strings.Contains(before, "--health-wait") || after != "" {

@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -33,14 +34,14 @@ type releaseFlags struct {
 	elsewhere          bool
 
 	// Set by validate.
-	stages        []release.Stage
-	tolerance     release.Tolerance
+	stages        []publisher.Stage
+	tolerance     publisher.Tolerance
 	hasChosen     bool  // --stages is given
 	withoutStages error // about a flag that is valid only if the folder has stages of its own
 
 	// Set by inherit.
-	folder    release.Folder
-	inherited release.FolderStages
+	folder    publisher.Folder
+	inherited publisher.FolderStages
 	isImplied bool // only those stages make the change a release
 }
 
@@ -55,13 +56,13 @@ func (f *releaseFlags) register(fs *pflag.FlagSet) {
 
 func registerStageOptions(fs *pflag.FlagSet, observe *time.Duration, tolerate *string) {
 	fs.StringVar(tolerate, "tolerate", "", "how many selected machines may leave or fall silent after the first stage, such as 2 or 5%")
-	fs.DurationVar(observe, "observe", release.DefaultObserve, "how long to observe each stage that has no time of its own")
+	fs.DurationVar(observe, "observe", publisher.DefaultObserve, "how long to observe each stage that has no time of its own")
 }
 
 func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 	f.hasChosen = fs.Changed("stages")
 	isGiven := func(flag string) bool {
-		return fs.Changed(flag) && (flag != "stages" || f.stageList != release.NoStages)
+		return fs.Changed(flag) && (flag != "stages" || f.stageList != publisher.NoStages)
 	}
 	for _, rule := range []struct {
 		flag, required string
@@ -80,7 +81,7 @@ func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 		f.withoutStages = cmp.Or[error](f.withoutStages, err)
 	}
 	if fs.Changed("tolerate") {
-		if f.tolerance, err = release.ParseTolerance(f.tolerate); err != nil {
+		if f.tolerance, err = publisher.ParseTolerance(f.tolerate); err != nil {
 			return exit.BadArgsf("--%w", err)
 		}
 	}
@@ -90,9 +91,9 @@ func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 	case f.observe < 0:
 		return exit.BadArgsf("--observe must not be negative")
 	case isGiven("stages"):
-		f.stages, err = release.ParseStages(f.stageList, f.observe)
+		f.stages, err = publisher.ParseStages(f.stageList, f.observe)
 	}
-	if err := cmp.Or(err, release.CheckMessage(f.message), release.CheckFolder(prefix)); err != nil {
+	if err := cmp.Or(err, publisher.CheckMessage(f.message), release.CheckFolder(prefix)); err != nil {
 		return exit.BadArgsf("the %w", err)
 	}
 	return nil
@@ -110,8 +111,8 @@ func (f releaseFlags) checkSyntax(malformed []plan.Malformed) error {
 	}
 }
 
-func releasesOf(s *cli.Session, prefix string) release.Folder {
-	return release.Folder{Store: s.Store, Prefix: prefix, Timeout: s.Timeout}
+func releasesOf(s *cli.Session, prefix string) publisher.Folder {
+	return publisher.Folder{Store: s.Store, Prefix: prefix, Timeout: s.Timeout}
 }
 
 // author returns the cluster's user or, without authentication, the local one.
@@ -130,7 +131,7 @@ func author(ctx context.Context, s *cli.Session) string {
 // publish publishes a release of the folder of a result. It returns the revision of the last write to the folder, or 0 if
 // there was none. It does not explain a failed rollout: result.conclude does.
 func publish(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal release.Proposal, h hider, out *result,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal publisher.Proposal, h hider, out *result,
 ) (int64, error) {
 	if err := checkQuotas(s.Getter(ctx), proposal.Changes); err != nil {
 		return 0, err
@@ -145,7 +146,7 @@ func publish(
 	if r.Saved != 0 {
 		p.Linef("The earlier content was not in any release, and is saved as release %d.", r.Saved)
 	}
-	if errors.As(err, new(*release.UnfinishedError)) {
+	if errors.As(err, new(*publisher.UnfinishedError)) {
 		out.Release = &r.Release
 	}
 	if err != nil {
@@ -189,13 +190,13 @@ func unfinishedHint(program, prefix string, r release.Release) string {
 }
 
 func explainPublish(ctx context.Context, s *cli.Session, prefix string, changes []plan.Change, err error) error {
-	if retry, ok := errors.AsType[*release.RetryError](err); ok {
+	if retry, ok := errors.AsType[*publisher.RetryError](err); ok {
 		return &exit.Failure{Code: exit.Error, Err: err, Hint: fmt.Sprintf(
 			"Nothing was changed. To see what happened: {{program}} release show %s %d\n"+
 				"Correct the changes, or repair that machine. To risk another machine, add --retry-elsewhere.",
 			shell.Quote(prefix), retry.Release)}
 	}
-	if partial, ok := errors.AsType[*release.UnfinishedError](err); ok {
+	if partial, ok := errors.AsType[*publisher.UnfinishedError](err); ok {
 		return &exit.Failure{Code: exit.Error, Err: err, Hint: unfinishedHint("{{program}}", prefix, partial.Release)}
 	}
 	if kvstore.Is(err, rpctypes.ErrNoSpace) {

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -57,9 +58,9 @@ func parseReleaseArgs(args []string) (r releaseArgs, err error) {
 
 // A releaseReader is a subcommand that reads releases.
 type releaseReader struct {
-	release.Folder
+	publisher.Folder
 	numbers [2]int64
-	list    release.List
+	list    publisher.List
 	cmd     *cobra.Command
 	session *cli.Session
 }
@@ -95,12 +96,12 @@ func (r releaseReader) first() (int64, error) {
 
 // releaseListing is the output of release list.
 type releaseListing struct {
-	release.List
-	Drift   []string          `json:"drift"`
-	Rollout *release.Progress `json:"rollout"`
+	publisher.List
+	Drift   []string            `json:"drift"`
+	Rollout *publisher.Progress `json:"rollout"`
 
-	Stages release.FolderStages `json:"stages,omitzero"`
-	Failed []string             `json:"failed_machines,omitempty"` // they report an error for keys of the folder
+	Stages publisher.FolderStages `json:"stages,omitzero"`
+	Failed []string               `json:"failed_machines,omitempty"` // they report an error for keys of the folder
 }
 
 // failedMachines returns the names of the machines that report an error, as far as the user may know.
@@ -173,7 +174,7 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 
 // listFolders prints the folders whose releases the user may read.
 func listFolders(a *cli.App, cmd *cobra.Command, get apiclient.Getter) error {
-	var all release.Folders
+	var all publisher.Folders
 	if _, err := get("releases/folders", nil, &all); err != nil {
 		return err
 	}
@@ -311,7 +312,7 @@ Without any, show the edits that were made after the current release. With -w js
 			if err != nil {
 				return err
 			}
-			differences, err := r.Diff(ctx, from, cmp.Or(r.numbers[1], release.Live))
+			differences, err := r.Diff(ctx, from, cmp.Or(r.numbers[1], publisher.Live))
 			if err != nil {
 				return err
 			}
@@ -335,7 +336,7 @@ Without any, show the edits that were made after the current release. With -w js
 	return cmd
 }
 
-func differenceJSON(d release.Difference, h hider) (out apiclient.Difference) {
+func differenceJSON(d publisher.Difference, h hider) (out apiclient.Difference) {
 	side := func(value []byte) *apiclient.Version {
 		if value == nil {
 			return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
@@ -28,12 +29,12 @@ type result struct {
 	LeftOut  []string `json:"left_out"` // the subfolders with releases of their own
 	Revision int64    `json:"revision"` // of the last write, or 0
 
-	Release    *release.Release   `json:"release"`
-	Rollout    *release.Progress  `json:"rollout"`    // with --stages: its last state
-	Recoveries []release.Recovery `json:"recoveries"` // after a rollout has failed
-	Machines   []awaitedMachine   `json:"machines"`   // with --wait
+	Release    *release.Release     `json:"release"`
+	Rollout    *publisher.Progress  `json:"rollout"`    // with --stages: its last state
+	Recoveries []publisher.Recovery `json:"recoveries"` // after a rollout has failed
+	Machines   []awaitedMachine     `json:"machines"`   // with --wait
 
-	Stages []release.StagePlan `json:"stages,omitempty"` // with --stages and --dry-run
+	Stages []publisher.StagePlan `json:"stages,omitempty"` // with --stages and --dry-run
 }
 
 // An awaitedMachine is a report for which --wait has waited.
@@ -51,11 +52,11 @@ func withOutcomes(awaited []machines.Machine) []awaitedMachine {
 }
 
 func newResult(prefix string, dryRun bool) *result {
-	return &result{Folder: prefix, DryRun: dryRun, LeftOut: []string{}, Recoveries: []release.Recovery{}, Machines: []awaitedMachine{}}
+	return &result{Folder: prefix, DryRun: dryRun, LeftOut: []string{}, Recoveries: []publisher.Recovery{}, Machines: []awaitedMachine{}}
 }
 
 // planned records a plan, and names the subfolders that it leaves out. From then on, the command has a result.
-func (r *result) planned(cmd *cobra.Command, p *printer.Printer, changes []plan.Change, leftOut plan.Subfolders) {
+func (r *result) planned(cmd *cobra.Command, p *printer.Printer, changes []plan.Change, leftOut release.Subfolders) {
 	cli.SetResult(cmd, r)
 	r.Changes = len(changes)
 	for _, name := range leftOut {
@@ -88,7 +89,7 @@ func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awai
 		}
 		return &exit.Failure{Code: exit.Error, Err: failure, Hint: strings.TrimSpace(hint)}
 	}
-	failed, ok := errors.AsType[*release.RolloutError](err)
+	failed, ok := errors.AsType[*publisher.RolloutError](err)
 	if !ok {
 		return err
 	}
@@ -116,7 +117,7 @@ func healthHint(err error) string {
 	if err == nil || !strings.Contains(err.Error(), HealthFailure) {
 		return ""
 	}
-	if failed, ok := errors.AsType[*release.RolloutError](err); ok {
+	if failed, ok := errors.AsType[*publisher.RolloutError](err); ok {
 		if p := failed.Progress; p.ObservedUntil != nil || p.AwaitsApproval { // the service had started
 			return ""
 		}
@@ -135,25 +136,25 @@ func drainHint(missed []machines.Machine) string {
 }
 
 // showRecoveries prints which machines work again after a rollout has failed.
-func showRecoveries(p *printer.Printer, all []release.Recovery) {
-	names := map[release.RecoveryState][]string{}
+func showRecoveries(p *printer.Printer, all []publisher.Recovery) {
+	names := map[publisher.RecoveryState][]string{}
 	for _, r := range all {
 		names[r.State] = append(names[r.State], r.Machine)
 	}
 	hasTrouble := func(name string) bool {
-		return slices.Contains(names[release.NotRecovered], name) || slices.Contains(names[release.Unconfirmed], name)
+		return slices.Contains(names[publisher.NotRecovered], name) || slices.Contains(names[publisher.Unconfirmed], name)
 	}
-	if recovered := slices.DeleteFunc(names[release.Recovered], hasTrouble); len(recovered) > 0 {
+	if recovered := slices.DeleteFunc(names[publisher.Recovered], hasTrouble); len(recovered) > 0 {
 		p.Linef("Recovered: %s", listMachines(recovered))
 	}
-	failed := slices.DeleteFunc(slices.Clone(all), func(r release.Recovery) bool { return r.State != release.NotRecovered })
+	failed := slices.DeleteFunc(slices.Clone(all), func(r publisher.Recovery) bool { return r.State != publisher.NotRecovered })
 	for _, r := range failed[:min(len(failed), machineRowsMax)] {
 		p.Linef("Not recovered: %s", services.Line(fmt.Sprintf("%s, %s: %s", r.Machine, r.Target, r.Error)))
 	}
 	if more := len(failed) - machineRowsMax; more > 0 {
 		p.Linef("Not recovered: %d more", more)
 	}
-	if unconfirmed := names[release.Unconfirmed]; len(unconfirmed) > 0 {
+	if unconfirmed := names[publisher.Unconfirmed]; len(unconfirmed) > 0 {
 		p.Linef("Recovery not confirmed: %s", listMachines(unconfirmed))
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -27,10 +27,10 @@ type stageDisplay struct {
 
 	printed int // the last stage whose line was printed
 	asked   int // the last stage for which an approval was requested
-	last    *release.Progress
+	last    *publisher.Progress
 }
 
-func (d *stageDisplay) show(progress release.Progress) {
+func (d *stageDisplay) show(progress publisher.Progress) {
 	if d.last == nil {
 		WarnOfSharedNames(d.cmd, progress.SharedNames())
 	}
@@ -51,12 +51,12 @@ func (d *stageDisplay) show(progress release.Progress) {
 	_ = d.p.Flush() // Finish reports a failed write
 }
 
-func stageTitle(p release.Progress) string {
+func stageTitle(p publisher.Progress) string {
 	return fmt.Sprintf("Release %d, stage %d of %d", p.Release, p.Stage, len(p.Stages))
 }
 
 // showNextStep prints what a stage that is being observed waits for.
-func showNextStep(p *printer.Printer, progress release.Progress, program, prefix string) {
+func showNextStep(p *printer.Printer, progress publisher.Progress, program, prefix string) {
 	if progress.AwaitsApproval {
 		var selected []string
 		for _, m := range progress.Machines {
@@ -71,14 +71,14 @@ func showNextStep(p *printer.Printer, progress release.Progress, program, prefix
 	}
 }
 
-func showTolerated(p *printer.Printer, progress release.Progress) {
+func showTolerated(p *printer.Printer, progress publisher.Progress) {
 	if names := progress.Tolerated(); len(names) > 0 {
 		p.Linef("Tolerated, after leaving or falling silent: %s", listMachines(names))
 	}
 }
 
 // absenceHint returns the advice for a rollout that has failed only because machines have left, or "".
-func absenceHint(progress release.Progress) string {
+func absenceHint(progress publisher.Progress) string {
 	switch {
 	case !progress.FailsOnlyByAbsence():
 		return ""
@@ -89,10 +89,10 @@ func absenceHint(progress release.Progress) string {
 }
 
 // showMachines prints the outcome of a rollout for each machine. Of a large fleet, it prints the failed ones first.
-func showMachines(p *printer.Printer, progress release.Progress) {
+func showMachines(p *printer.Printer, progress publisher.Progress) {
 	shown := progress.Machines
 	if len(shown) > machineRowsMax {
-		byUrgency := func(a, b release.MachineState) int { return cmp.Compare(urgency(b), urgency(a)) }
+		byUrgency := func(a, b publisher.MachineState) int { return cmp.Compare(urgency(b), urgency(a)) }
 		shown = slices.SortedStableFunc(slices.Values(shown), byUrgency)[:machineRowsMax]
 	}
 	var rows [][]string
@@ -113,7 +113,7 @@ func showMachines(p *printer.Printer, progress release.Progress) {
 	showTolerated(p, progress)
 }
 
-func urgency(m release.MachineState) int {
+func urgency(m publisher.MachineState) int {
 	switch {
 	case m.HasFailed():
 		return 2
@@ -134,7 +134,7 @@ func listMachines(names []string) string {
 
 // previewStages prints the machines of each stage. It only warns, because a dry run needs no grant on the reports, and
 // may run before the machines exist.
-func (r *result) previewStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal release.Proposal) {
+func (r *result) previewStages(ctx context.Context, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal publisher.Proposal) {
 	if len(proposal.Stages) == 0 {
 		return
 	}

@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 )
 
 func TestShowMachines_StaysShortInALargeFleet(t *testing.T) {
-	var progress release.Progress
+	var progress publisher.Progress
 	for i := range 5000 {
-		progress.Machines = append(progress.Machines, release.MachineState{Machine: fmt.Sprint("web", i), Selected: true, Tolerated: i < 200})
+		progress.Machines = append(progress.Machines, publisher.MachineState{Machine: fmt.Sprint("web", i), Selected: true, Tolerated: i < 200})
 	}
 	progress.Machines[4999].Error = "too bright"
 	var out strings.Builder

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
@@ -85,7 +86,7 @@ func (j *job) needsRepair(logf logFunc) bool {
 
 func (j *job) missing() bool { return slices.ContainsFunc(j.outputs, output.missing) }
 
-func (j *job) folderOf(keys *release.Snapshot) folder.Folder {
+func (j *job) folderOf(keys *subscriber.Snapshot) folder.Folder {
 	f := folder.Folder{Revision: keys.Revision, Prefix: j.root, Keys: make(map[string]folder.Entry, len(keys.Keys))}
 	for key, value := range keys.Keys {
 		f.Keys[key[len(j.root):]] = folder.Entry{Value: value}
@@ -94,7 +95,7 @@ func (j *job) folderOf(keys *release.Snapshot) folder.Folder {
 }
 
 // update writes the files, and runs the reload command if any has changed.
-func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) error {
+func (j *job) update(ctx context.Context, s *syncer, keys *subscriber.Snapshot) error {
 	j.current = j.current && !keys.Reset
 	j.repair.suspended = false
 	j.installed, j.reverted = false, false
@@ -118,7 +119,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 }
 
 // writeAll makes the outputs match the keys.
-func (j *job) writeAll(ctx context.Context, s *syncer, keys *release.Snapshot) error {
+func (j *job) writeAll(ctx context.Context, s *syncer, keys *subscriber.Snapshot) error {
 	u := update{
 		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf, vault: &s.vault,
 		origin: originOf(keys.Lineage, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,

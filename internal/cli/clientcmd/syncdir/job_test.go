@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/cli/clientcmd/syncdir/render"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 )
 
 func must(t *testing.T, err error) {
@@ -30,7 +30,7 @@ func TestJob_DoesNotRestoreFileThatItsCommandRemoves(t *testing.T) {
 	j := &job{outputs: []output{&file{name: filepath.Join("out", "new"), template: render.Template{File: "t"}}}}
 	update := func(reload string) {
 		j.reload = reload
-		must(t, j.update(t.Context(), s, new(release.Snapshot)))
+		must(t, j.update(t.Context(), s, new(subscriber.Snapshot)))
 		j.attempted = true
 	}
 	want := func(when string, restore bool) {

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 )
 
 // runOnce updates the files of a new sync, as its process would.
@@ -21,7 +21,7 @@ func runOnce(t *testing.T, o options, args ...string) error {
 	s.shell = &shell{output: io.Discard, logf: s.logf}
 	defer s.shell.close()
 	must(t, s.configure(append([]string{"/c/"}, args...)))
-	return s.jobs[0].update(t.Context(), s, &release.Snapshot{Keys: map[string][]byte{"/c/a": []byte("1")}})
+	return s.jobs[0].update(t.Context(), s, &subscriber.Snapshot{Keys: map[string][]byte{"/c/a": []byte("1")}})
 }
 
 func TestReload_IsRepeatedUntilItSucceedsAndRemovesNoFile(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 )
 
 func TestSync_OwnerCannotRedirectWrites(t *testing.T) {
@@ -48,7 +48,7 @@ func TestSync_OwnerCannotRedirectWrites(t *testing.T) {
 			defer sy.shell.close()
 			must(t, sy.configure([]string{"/c/", "etc/shop"}))
 			update := func(value string) error {
-				return sy.jobs[0].update(t.Context(), sy, &release.Snapshot{Keys: map[string][]byte{"/c/a": []byte(value)}})
+				return sy.jobs[0].update(t.Context(), sy, &subscriber.Snapshot{Keys: map[string][]byte{"/c/a": []byte(value)}})
 			}
 			must(t, update("old"))
 

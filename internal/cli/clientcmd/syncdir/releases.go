@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/feature/services"
 )
 
@@ -23,7 +24,7 @@ const (
 )
 
 // addRollouts gives the target of a job its health check, and the hint about a missing grant.
-func (s *syncer) addRollouts(t *release.Target, j *job) {
+func (s *syncer) addRollouts(t *subscriber.Target, j *job) {
 	if s.health != "" {
 		t.HealthTimeout, t.HealthGrace = cmp.Or(s.timeout, healthTimeout), s.healthWait
 		t.Health = func(ctx context.Context) error {

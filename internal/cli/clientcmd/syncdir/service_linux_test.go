@@ -18,7 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 )
 
 // serviceID is the user and group of a service.
@@ -98,7 +98,7 @@ func TestSync_OwnerGetsOnlyTheTargetAndCanReadAllOfIt(t *testing.T) {
 	sy.shell = &shell{output: io.Discard, logf: sy.logf}
 	defer sy.shell.close()
 	must(t, sy.configure([]string{"/c/", "etc/shop"}))
-	must(t, sy.jobs[0].writeAll(t.Context(), sy, &release.Snapshot{Keys: map[string][]byte{"/c/d/e/x": nil}}))
+	must(t, sy.jobs[0].writeAll(t.Context(), sy, &subscriber.Snapshot{Keys: map[string][]byte{"/c/d/e/x": nil}}))
 	const given, searchable = "1:2 700", "0:0 711"
 	for dir, want := range map[string]string{
 		"etc": searchable, "conf": searchable, "conf/d": searchable,

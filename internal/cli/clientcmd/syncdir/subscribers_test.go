@@ -25,6 +25,9 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/poll"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
@@ -32,7 +35,7 @@ import (
 
 // A site is a store that can be replaced, and one machine that follows the key /c/a in it.
 type site struct {
-	release.Folder
+	publisher.Folder
 	t       *testing.T
 	current atomic.Pointer[generation]
 	kind    string        // its key in subscribers
@@ -48,7 +51,7 @@ type site struct {
 type generation struct {
 	*memstore.Store
 	history lineage.ID
-	polls   *release.Polls
+	polls   *poll.Polls
 	ctx     context.Context
 	stop    context.CancelFunc
 }
@@ -81,7 +84,7 @@ func (g *generation) limit(ctx context.Context) context.Context {
 
 // replace starts another store, in which /c/a has a value unless that is empty, and other keys were written afterwards.
 func (s *site) replace(value string, writes int) {
-	g := &generation{Store: memstore.New(s.t), history: lineage.ID{1}, polls: release.NewPolls(route.Host{}, 1<<20)}
+	g := &generation{Store: memstore.New(s.t), history: lineage.ID{1}, polls: poll.NewPolls(route.Host{}, 1<<20)}
 	g.ctx, g.stop = context.WithCancel(s.t.Context())
 	if value != "" {
 		g.Write(txn.Put("/c/a", []byte(value), 0))
@@ -117,8 +120,8 @@ func (s *site) rollOut(value string, observe time.Duration) func() error {
 	if len(r.Kvs) > 0 {
 		change.Revision = r.Kvs[0].ModRevision
 	}
-	p := release.Proposal{Changes: []plan.Change{change}, Revision: r.Header.Revision, Message: "why", Limit: time.Minute}
-	p.Stages, err = release.ParseStages("1", observe)
+	p := publisher.Proposal{Changes: []plan.Change{change}, Revision: r.Header.Revision, Message: "why", Limit: time.Minute}
+	p.Stages, err = publisher.ParseStages("1", observe)
 	must(s.t, err)
 	done := make(chan error, 1)
 	go func() {
@@ -132,7 +135,7 @@ func (s *site) rollOut(value string, observe time.Duration) func() error {
 func (s *site) add(prefix string, names ...string) {
 	stored, err := s.Store.KV.Range(s.t.Context(), txn.Prefix(prefix))
 	must(s.t, err)
-	f, p := s.Folder, release.Proposal{Revision: stored.Header.Revision, Message: "why"}
+	f, p := s.Folder, publisher.Proposal{Revision: stored.Header.Revision, Message: "why"}
 	f.Prefix = prefix
 	for _, name := range names {
 		p.Changes = append(p.Changes, plan.Change{Key: prefix + name, Value: []byte(name)})
@@ -172,9 +175,9 @@ func (s *site) restart(crash bool) {
 	s.start()
 }
 
-func (s *site) wantFailure(err error, reason string, state release.RecoveryState) {
+func (s *site) wantFailure(err error, reason string, state publisher.RecoveryState) {
 	s.t.Helper()
-	failed, ok := errors.AsType[*release.RolloutError](err)
+	failed, ok := errors.AsType[*publisher.RolloutError](err)
 	if !ok || !strings.Contains(failed.Release.Reason, reason) || len(failed.Recoveries) != 1 || failed.Recoveries[0].State != state {
 		s.t.Fatalf("the rollout has ended with %v: %#v; want %q and %s", err, failed, reason, state)
 	}
@@ -242,22 +245,22 @@ var subscribers = map[string]func(*site) func(context.Context){
 	},
 	"Follow": func(s *site) func(context.Context) {
 		apply := s.inMemory()
-		h := release.Handler{Apply: apply, Health: s.health(), HealthTimeout: siteHealthTimeout}
-		return func(ctx context.Context) { _ = s.Follow(ctx, release.Machine{Name: "m"}, h) }
+		h := subscriber.Handler{Apply: apply, Health: s.health(), HealthTimeout: siteHealthTimeout}
+		return func(ctx context.Context) { _ = subscriber.Follow(ctx, s.Folder.Folder, release.Machine{Name: "m"}, h) }
 	},
 	"poll": func(s *site) func(context.Context) {
 		apply, health := s.inMemory(), s.health()
 		return func(ctx context.Context) {
-			p := release.Poll{Machine: release.Machine{Name: "m"}, Process: rand.Text(), Wait: time.Second}
+			p := poll.Poll{Machine: release.Machine{Name: "m"}, Process: rand.Text(), Wait: time.Second}
 			defer func() {
 				p.Stopping = true
-				_, _ = s.current.Load().polls.Do(context.WithoutCancel(ctx), s.Folder, p)
+				_, _ = s.current.Load().polls.Do(context.WithoutCancel(ctx), s.Folder.Folder, p)
 			}()
 			var kept release.Content // the last content that was not a candidate
 			var keptVersion string
 			for ctx.Err() == nil {
 				g := s.current.Load()
-				response, err := g.polls.Do(g.limit(ctx), s.Folder, p)
+				response, err := g.polls.Do(g.limit(ctx), s.Folder.Folder, p)
 				c, version := response.Content, response.Version
 				if e, ok := errors.AsType[*kvstore.Error](err); ok && e.Status == http.StatusConflict {
 					c, version, err = kept, keptVersion, nil
@@ -357,7 +360,7 @@ var scenarios = map[string]func(*testing.T, *site){
 		s.want(time.Second, "good", false)
 	},
 	"so is one that fails only now and then": func(t *testing.T, s *site) {
-		s.wantFailure(s.rollOut("flapping", 30*time.Second)(), "briefly down", release.Recovered)
+		s.wantFailure(s.rollOut("flapping", 30*time.Second)(), "briefly down", publisher.Recovered)
 	},
 	"only sync excuses a failure right after a reload": func(t *testing.T, s *site) {
 		if err := s.rollOut("starting", 5*time.Second)(); (err == nil) != (s.kind == "sync") {
@@ -367,7 +370,7 @@ var scenarios = map[string]func(*testing.T, *site){
 	"a report names the installed release, even if it is broken": func(t *testing.T, s *site) {
 		stored, err := s.Store.KV.Range(t.Context(), txn.Prefix("/c/a"))
 		must(t, err)
-		p, err := s.PlanEdit(t.Context(), release.Edit{
+		p, err := s.PlanEdit(t.Context(), publisher.Edit{
 			Key: []byte("/c/a"), Value: []byte("sick"), Revision: stored.Kvs[0].ModRevision, Message: "why",
 		})
 		must(t, err)
@@ -410,7 +413,7 @@ var scenarios = map[string]func(*testing.T, *site){
 	"a crash fails the stage": func(t *testing.T, s *site) {
 		end := s.rollOut("new", time.Hour)
 		s.restart(true)
-		s.wantFailure(end(), "has crashed", release.Recovered)
+		s.wantFailure(end(), "has crashed", publisher.Recovered)
 		s.want(time.Second, "good", false)
 	},
 	"an orderly restart repeats the observation": func(t *testing.T, s *site) {
@@ -424,20 +427,20 @@ var scenarios = map[string]func(*testing.T, *site){
 		end := s.rollOut("new", time.Hour)
 		s.restart(false)
 		s.restart(false)
-		s.wantFailure(end(), "restarted twice", release.Recovered)
+		s.wantFailure(end(), "restarted twice", publisher.Recovered)
 	},
 	"so does a stop": func(t *testing.T, s *site) {
 		end := s.rollOut("new", time.Hour)
 		s.want(time.Second, "new", false)
 		s.stop(false)
-		s.wantFailure(end(), "stopped reporting", release.Unconfirmed)
+		s.wantFailure(end(), "stopped reporting", publisher.Unconfirmed)
 	},
 	"a twin takes no candidate, and is visible until it stops": func(t *testing.T, s *site) {
 		end := s.rollOut("new", time.Hour)
 		s.want(time.Second, "new", false)
 		s.start()
 		s.want(time.Second/2, "good", false)
-		s.wantFailure(end(), "uses its name", release.Recovered)
+		s.wantFailure(end(), "uses its name", publisher.Recovered)
 		time.Sleep(time.Minute)
 		if err := s.rollOut("newer", 0)(); err == nil || !strings.Contains(err.Error(), "several processes use its name") {
 			t.Errorf("a rollout to the shared name has ended with %v", err)
@@ -463,7 +466,7 @@ var scenarios = map[string]func(*testing.T, *site){
 func withSite(t *testing.T, newSubscriber func(*site) func(context.Context), test func(*testing.T, *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t}
-		s.Folder = release.Folder{Store: kvstore.NewStore(s), Prefix: "/c/", Timeout: time.Second}
+		s.Folder = publisher.Folder{Store: kvstore.NewStore(s), Prefix: "/c/", Timeout: time.Second}
 		s.replace("old", 0)
 		s.write(txn.Put("/c/a", []byte("good"), 0))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -505,7 +508,7 @@ func TestSubscribers_BehaveAlike(t *testing.T) {
 
 func TestSync_HealthWaitCoversASlowStartButDelaysNoRepair(t *testing.T) {
 	withSite(t, subscribers["sync"], func(t *testing.T, s *site) {
-		s.wantFailure(s.rollOut("slow", time.Second)(), "still starting", release.Recovered)
+		s.wantFailure(s.rollOut("slow", time.Second)(), "still starting", publisher.Recovered)
 		s.stop(false)
 		s.healthWait = time.Hour
 		s.start()

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 )
 
 const help = `Write each key of a folder to a file in a directory, then follow the changes until interrupted.
@@ -109,7 +109,7 @@ func Command(a *cli.App) *cobra.Command {
 	fs.StringVar(&o.owner, "owner", "", "owner of the files, the directory and new subdirectories, as USER, USER:GROUP or :GROUP (default: unchanged)")
 	fs.BoolVar(&o.dotfiles, "dotfiles", false, folders.DotfilesUsage)
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
-	fs.DurationVar(&o.settle, "settle", release.DefaultSettle,
+	fs.DurationVar(&o.settle, "settle", subscriber.DefaultSettle,
 		"wait until the keys have not changed for this time; without the flag, only after large transactions")
 	fs.BoolVar(&o.legacyTemplates, "legacy-templates", false,
 		"as in version 0.2: JSON numbers are floats, lists are sorted as text, and a leading / is part of a name")

@@ -17,12 +17,13 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
 const (
-	retryInterval  = release.RetryInterval
+	retryInterval  = subscriber.RetryInterval
 	gatherTime     = 100 * time.Millisecond // how long a job waits for further changes, unless its keys must settle
 	repairInterval = 2 * time.Second        // time between searches for deleted files
 	serviceDelay   = 100 * time.Millisecond
@@ -35,7 +36,7 @@ type syncer struct {
 	options
 	cmd        *cobra.Command
 	jobs       []*job
-	subscriber release.Subscriber // it has a target for each job
+	subscriber subscriber.Subscriber // it has a target for each job
 	vault      folder.Vault
 	resources  map[string]string // with --confd: the files from which the jobs were made
 
@@ -55,20 +56,20 @@ func (s *syncer) logf(format string, args ...any) { cli.Logf(s.cmd, format, args
 // prepare creates the subscriber of the jobs.
 func (s *syncer) prepare() (err error) {
 	s.reportProblems, s.vault = map[string]string{}, s.newVault()
-	s.subscriber = release.Subscriber{
+	s.subscriber = subscriber.Subscriber{
 		Machine: s.machine, Tags: s.tags, IgnoresReleases: !s.report, Once: s.once,
 		Settle: s.settle, Gather: gatherTime, AlwaysSettle: s.alwaysSettle,
 		Failed: s.failed, Recovered: s.recovered, Reported: s.logReport,
 	}
 	for _, j := range s.jobs {
-		t := &release.Target{
+		t := &subscriber.Target{
 			Prefixes: j.prefixes, Selects: j.selects, Kept: j.loadOutline(s.logf),
 			IsDue: func() bool { return j.needsRepair(s.logf) },
-			Apply: func(ctx context.Context, keys *release.Snapshot) (release.Effect, error) {
+			Apply: func(ctx context.Context, keys *subscriber.Snapshot) (subscriber.Effect, error) {
 				j.err = j.update(ctx, s, keys)
-				return release.Effect{Installed: j.installed, Reverted: j.reverted, Broken: j.unfinished}, j.err
+				return subscriber.Effect{Installed: j.installed, Reverted: j.reverted, Broken: j.unfinished}, j.err
 			},
-			Done: func(keys *release.Snapshot, err error) (time.Duration, error) { return s.done(j, keys, err) },
+			Done: func(keys *subscriber.Snapshot, err error) (time.Duration, error) { return s.done(j, keys, err) },
 		}
 		if s.report {
 			if t.Name, err = filepath.Abs(j.target()); err != nil {
@@ -152,8 +153,8 @@ func (s *syncer) recovered(revision int64) {
 	s.logf("A member responds again, at revision %d.", revision)
 }
 
-// done implements release.Target.Done.
-func (s *syncer) done(j *job, keys *release.Snapshot, err error) (again time.Duration, _ error) {
+// done implements subscriber.Target.Done.
+func (s *syncer) done(j *job, keys *subscriber.Snapshot, err error) (again time.Duration, _ error) {
 	endsIfEmpty := !j.attempted && len(s.jobs) == 1 // one resource of confd must not stop the others
 	if j.err == nil {
 		j.unfinished = err != nil // the health check has failed

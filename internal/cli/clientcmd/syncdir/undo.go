@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 )
 
 // sharedMemory is a directory in memory that every user may write.
@@ -40,13 +40,13 @@ func stateDirectory() string {
 }
 
 // trialOf identifies a release in the store of a snapshot.
-func (j *job) trialOf(keys *release.Snapshot, number int64) folder.Trial {
+func (j *job) trialOf(keys *subscriber.Snapshot, number int64) folder.Trial {
 	return folder.Trial{Folder: j.from(), History: keys.Lineage.String(), Release: number}
 }
 
 // endTrial settles the candidate that this process or an earlier one has installed, unless the snapshot still has it. It
 // restores the previous files unless that candidate was promoted.
-func (j *job) endTrial(ctx context.Context, s *syncer, keys *release.Snapshot) error {
+func (j *job) endTrial(ctx context.Context, s *syncer, keys *subscriber.Snapshot) error {
 	var restorations []change
 	for _, o := range slices.Backward(j.outputs) { // a file may lie in the directory
 		undo := o.undo(&s.vault)

@@ -18,10 +18,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
-	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/durable"
 	sh "github.com/kvorum/kvorum/internal/system/shell"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -131,7 +131,7 @@ func (h *host) changeAccess() {
 }
 
 // propose plans to replace the folder with random keys.
-func (h *host) propose(version int) release.Proposal {
+func (h *host) propose(version int) publisher.Proposal {
 	values := map[string][]byte{"version": fmt.Append(nil, version)}
 	for _, name := range drawnNames {
 		if n := h.random.IntN(4); n < 2 {
@@ -148,13 +148,13 @@ func (h *host) propose(version int) release.Proposal {
 	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, target, plan.ApplyOptions{Prune: true})
 	must(h.t, err)
 	h.t.Logf("version %d has %v", version, slices.Sorted(maps.Keys(values)))
-	return release.Proposal{Changes: planned.Changes, Revision: stored.Header.Revision, Message: "why", Limit: time.Minute}
+	return publisher.Proposal{Changes: planned.Changes, Revision: stored.Header.Revision, Message: "why", Limit: time.Minute}
 }
 
 // try rolls a random candidate out, and calls a function while the machine has it.
 func (h *host) try(version int, meanwhile func()) (err error) {
 	p, done := h.propose(version), make(chan error)
-	p.Stages, err = release.ParseStages("1", 2*time.Second)
+	p.Stages, err = publisher.ParseStages("1", 2*time.Second)
 	must(h.t, err)
 	go func() {
 		_, err := h.Publish(h.t.Context(), p)

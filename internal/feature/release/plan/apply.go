@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 )
@@ -28,17 +29,8 @@ type ApplyOptions struct {
 	Force bool // the caller ignores conflicts, so keys that were deleted since the export need not be marked
 	TTLs  TTLs
 
-	Without Subfolders      // their keys are neither written nor deleted
-	Except  map[string]bool // the names to which Without does not apply
-}
-
-// Subfolders are names within a folder that end with a slash. They are sorted, and none contains another.
-type Subfolders []string
-
-// Contain reports whether a name is in one of the subfolders.
-func (all Subfolders) Contain(name string) bool {
-	i, found := slices.BinarySearch(all, name)
-	return found || (i > 0 && strings.HasPrefix(name, all[i-1]))
+	Without release.Subfolders // their keys are neither written nor deleted
+	Except  map[string]bool    // the names to which Without does not apply
 }
 
 // Applied is the plan for a document.

@@ -5,12 +5,10 @@ import (
 	"iter"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/system/simhook"
 	"github.com/kvorum/kvorum/internal/transport/responselimit"
 )
 
@@ -92,21 +90,4 @@ func TooLarge(c Change) error {
 func ExceedsLimits(err error) bool {
 	return kvstore.Is(err, rpctypes.ErrTooManyOps) || kvstore.Is(err, rpctypes.ErrRequestTooLarge) ||
 		kvstore.Is(err, fault.TxnTooCostly) || responselimit.MessageTooLarge(err)
-}
-
-// A transaction with this many keys or bytes may be one of several into which a client has split a large change.
-const largeKeys, largeBytes = 100, 256 << 10
-
-// MayBeSplit reports whether changed keys include a transaction so large that further steps may follow it.
-func MayBeSplit(changed []*mvccpb.KeyValue) bool {
-	keys, size := map[int64]int{}, map[int64]int{} // by revision
-	for _, kv := range changed {
-		keys[kv.ModRevision]++
-		size[kv.ModRevision] += len(kv.Value)
-		if keys[kv.ModRevision] >= simhook.Apply(simhook.SettleChange, largeKeys) || size[kv.ModRevision] >= largeBytes {
-			simhook.SettleChange.Reach()
-			return true
-		}
-	}
-	return false
 }

@@ -9,14 +9,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
-	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // folderIn returns a folder that decides which stages cover a key. It reads a view without the caller's permissions, because
 // stages also bind the users who may not read them.
-func folderIn(v *state.View, prefix string) release.Folder {
-	return release.Folder{Store: kvstore.Store{KV: viewKV{view: v}}, Prefix: prefix, Timeout: time.Minute}
+func folderIn(v *state.View, prefix string) publisher.Folder {
+	return publisher.Folder{Store: kvstore.Store{KV: viewKV{view: v}}, Prefix: prefix, Timeout: time.Minute}
 }
 
 // viewKV implements only Range.

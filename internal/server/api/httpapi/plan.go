@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -35,8 +35,8 @@ type planner struct {
 	forRelease bool // it returns changes instead of steps
 	changes    []plan.Change
 
-	coverage    *release.Coverage // nil before the first change
-	hasUnstaged bool              // no stages cover one of the changed keys
+	coverage    *publisher.Coverage // nil before the first change
+	hasUnstaged bool                // no stages cover one of the changed keys
 }
 
 // plan returns the transactions of an operation on keys, without executing them.

@@ -11,17 +11,19 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // Edit is the body of a request for a release.
 type Edit struct {
-	release.Edit
+	publisher.Edit
 	Plan *apiclient.PlanRequest `json:"plan,omitempty" doc:"Instead of key and value: a request for POST /plan. The revision is then that of its response."`
 }
 
-func (s releases) edit(r *request, f release.Folder) (none release.Result, err error) {
+func (s releases) edit(r *request, f publisher.Folder) (none publisher.Result, err error) {
 	user, err := s.user(r)
 	if err != nil {
 		return none, err
@@ -40,20 +42,20 @@ func (s releases) edit(r *request, f release.Folder) (none release.Result, err e
 	if err != nil {
 		return none, err
 	}
-	p.Limit, p.Authorize = release.DefaultApplyTimeout, s.api.authorizer(r.TLS, user, p.Changes)
+	p.Limit, p.Authorize = subscriber.DefaultApplyTimeout, s.api.authorizer(r.TLS, user, p.Changes)
 	result, err := s.api.rollouts.start(r.Context(), f, p)
-	if errors.As(err, new(*release.RetryError)) {
+	if errors.As(err, new(*publisher.RetryError)) {
 		err = kvstore.Errorf(http.StatusConflict, "%v; to risk another one, begin the stages with machine=NAME", err)
 	}
 	return result, err
 }
 
 // forecast accepts an empty body, for the stages alone.
-func (s releases) forecast(r *request, f release.Folder) (none release.Forecast, err error) {
+func (s releases) forecast(r *request, f publisher.Folder) (none publisher.Forecast, err error) {
 	if _, err := f.List(r.Context()); err != nil { // the steps below take a denial for a folder without releases
 		return none, err
 	}
-	p, err := s.stagedProposal(r, f, func(r *request, f release.Folder) (p release.Proposal, err error) {
+	p, err := s.stagedProposal(r, f, func(r *request, f publisher.Folder) (p publisher.Proposal, err error) {
 		var e Edit
 		if r.ContentLength != 0 {
 			err = r.Decode(&e)
@@ -71,8 +73,8 @@ func (s releases) forecast(r *request, f release.Folder) (none release.Forecast,
 
 // stagedProposal returns a proposal with the first stages that exist: those of the request, its own, or the folder's.
 func (s releases) stagedProposal(
-	r *request, f release.Folder, propose func(*request, release.Folder) (release.Proposal, error),
-) (p release.Proposal, err error) {
+	r *request, f publisher.Folder, propose func(*request, publisher.Folder) (publisher.Proposal, error),
+) (p publisher.Proposal, err error) {
 	stages, tolerance, err := stagesOf(r)
 	if err := cmp.Or(err, release.CheckFolder(f.Prefix)); err != nil {
 		return p, err
@@ -82,7 +84,7 @@ func (s releases) stagedProposal(
 	}
 	switch {
 	case r.Params.Has("stages"):
-		p.Stages, p.Tolerance = stages, release.Tolerance{}
+		p.Stages, p.Tolerance = stages, publisher.Tolerance{}
 	case len(p.Stages) == 0:
 		if err := s.inheritStages(r, f, &p); err != nil {
 			return p, err
@@ -98,7 +100,7 @@ func (s releases) stagedProposal(
 	return p, nil
 }
 
-func (s releases) inheritStages(r *request, f release.Folder, p *release.Proposal) error {
+func (s releases) inheritStages(r *request, f publisher.Folder, p *publisher.Proposal) error {
 	own, err := f.Stages(r.Context())
 	if err != nil {
 		return err
@@ -109,14 +111,14 @@ func (s releases) inheritStages(r *request, f release.Folder, p *release.Proposa
 	_, err = state.Newest(s.api.backend.View(), func(v *state.View) (*struct{}, error) {
 		return nil, folderIn(v, f.Prefix).CheckBypass(r.Context(), *p)
 	})
-	if errors.As(err, new(*release.BypassError)) {
+	if errors.As(err, new(*publisher.BypassError)) {
 		err = kvstore.Errorf(http.StatusConflict, "%v: release it there, or add stages=none", err)
 	}
 	return err
 }
 
 // proposalOf plans the edit in the body of a request, or the release that it repeats.
-func (s releases) proposalOf(r *request, f release.Folder) (none release.Proposal, err error) {
+func (s releases) proposalOf(r *request, f publisher.Folder) (none publisher.Proposal, err error) {
 	repeat, errRepeat := r.Int("repeat", 0, 1, math.MaxInt64)
 	validate, errValidate := r.Bool("validate")
 	if err := cmp.Or(errRepeat, errValidate); err != nil {
@@ -141,7 +143,7 @@ func (s releases) proposalOf(r *request, f release.Folder) (none release.Proposa
 }
 
 // planEdit plans several keys at the revision that the caller has reviewed, so that the release has exactly those changes.
-func (s releases) planEdit(r *request, f release.Folder, e Edit) (none release.Proposal, err error) {
+func (s releases) planEdit(r *request, f publisher.Folder, e Edit) (none publisher.Proposal, err error) {
 	switch {
 	case e.Plan == nil:
 		return f.PlanEdit(r.Context(), e.Edit)
@@ -164,25 +166,25 @@ func (s releases) planEdit(r *request, f release.Folder, e Edit) (none release.P
 			return none, kvstore.Invalid("plan", "changes the key %.200q, which is not below the folder", c.Key)
 		}
 	}
-	return release.Proposal{Changes: p.changes, Revision: p.response.Revision, Message: e.Message}, nil
+	return publisher.Proposal{Changes: p.changes, Revision: p.response.Revision, Message: e.Message}, nil
 }
 
 // stagesOf parses the parameters stages and tolerate.
-func stagesOf(r *request) (stages []release.Stage, tolerance release.Tolerance, err error) {
+func stagesOf(r *request) (stages []publisher.Stage, tolerance publisher.Tolerance, err error) {
 	if hasStages(r.Request) {
-		stages, err = release.ParseStages(r.Params.Get("stages"), release.DefaultObserve)
+		stages, err = publisher.ParseStages(r.Params.Get("stages"), publisher.DefaultObserve)
 	}
 	if err == nil && r.Params.Has("tolerate") {
-		tolerance, err = release.ParseTolerance(r.Params.Get("tolerate"))
+		tolerance, err = publisher.ParseTolerance(r.Params.Get("tolerate"))
 	}
 	return stages, tolerance, err
 }
 
 func hasStages(r *route.Request) bool {
-	return r.Params.Has("stages") && r.Params.Get("stages") != release.NoStages
+	return r.Params.Has("stages") && r.Params.Get("stages") != publisher.NoStages
 }
 
-func setStages(r *request, f release.Folder) (none release.FolderStages, err error) {
+func setStages(r *request, f publisher.Folder) (none publisher.FolderStages, err error) {
 	stages, tolerance, err := stagesOf(r)
 	switch {
 	case err != nil:

@@ -12,16 +12,17 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // releaseFoldersMax limits the folders that one request visits.
 const releaseFoldersMax = 1000
 
-func (r *reader) releaseFolders() (*release.Folders, error) { return r.releaseFoldersBelow("") }
+func (r *reader) releaseFolders() (*publisher.Folders, error) { return r.releaseFoldersBelow("") }
 
 // releaseFoldersBelow returns the folders with a prefix whose releases the user may read. It reads a few keys of each.
-func (r *reader) releaseFoldersBelow(outer string) (_ *release.Folders, err error) {
+func (r *reader) releaseFoldersBelow(outer string) (_ *publisher.Folders, err error) {
 	end := func(span state.Span, order pb.RangeRequest_SortOrder, keysOnly bool) *mvccpb.KeyValue {
 		page, failure := r.view.Range(&pb.RangeRequest{Key: span.Key, RangeEnd: span.End, Limit: 1, SortOrder: order, KeysOnly: keysOnly})
 		err = cmp.Or(err, failure)
@@ -30,7 +31,7 @@ func (r *reader) releaseFoldersBelow(outer string) (_ *release.Folders, err erro
 		}
 		return state.DecodePair(page.Pairs[0])
 	}
-	list, visited := &release.Folders{Folders: []release.Listed{}}, 0
+	list, visited := &publisher.Folders{Folders: []publisher.Listed{}}, 0
 	for _, span := range r.spans {
 		last := func(prefix string) *mvccpb.KeyValue {
 			if part, some := span.Below(prefix); some {
@@ -49,7 +50,7 @@ func (r *reader) releaseFoldersBelow(outer string) (_ *release.Folders, err erro
 			rest.Key = slices.Concat(first.Key, []byte{0})
 			if folder, prefix, ok := release.FolderOf(string(first.Key)); ok {
 				rest.Key = []byte(clientv3.GetPrefixRangeEnd(prefix))
-				list.Folders = append(list.Folders, release.Summarize(folder, last))
+				list.Folders = append(list.Folders, publisher.Summarize(folder, last))
 			}
 		}
 	}
@@ -58,9 +59,9 @@ func (r *reader) releaseFoldersBelow(outer string) (_ *release.Folders, err erro
 }
 
 // listFolders adds the failed machines to releaseFolders.
-func (s releases) listFolders(r *request) (*release.Folders, error) {
+func (s releases) listFolders(r *request) (*publisher.Folders, error) {
 	outer := r.Params.Get("prefix")
-	return read(s.api.member, r, func(r *reader) (*release.Folders, error) {
+	return read(s.api.member, r, func(r *reader) (*publisher.Folders, error) {
 		list, err := r.releaseFoldersBelow(outer)
 		if err != nil || len(list.Folders) == 0 {
 			return list, err
@@ -86,7 +87,7 @@ func HasKeys(v *state.View, prefix string) (bool, error) {
 }
 
 // owner tells a user who may write a key whether that bypasses releases, even without a grant on them.
-func (s releases) owner(r *request) (*release.Owner, error) {
+func (s releases) owner(r *request) (*publisher.Owner, error) {
 	key := r.Params.Get("key")
 	if key == "" {
 		return nil, kvstore.Invalid("key", "is required")
@@ -95,7 +96,7 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 	if err != nil {
 		return nil, err
 	}
-	return state.Newest(s.api.backend.View(), func(v *state.View) (*release.Owner, error) {
+	return state.Newest(s.api.backend.View(), func(v *state.View) (*publisher.Owner, error) {
 		access, err := s.api.gate.Auth.Access(r.ctx, v)
 		if err == nil {
 			err = access.Write([]byte(key), nil)
@@ -117,7 +118,7 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 				return nil, err
 			}
 			var inner string
-			inner, followed = release.StagingFolder(key, folder, *reports)
+			inner, followed = publisher.StagingFolder(key, folder, *reports)
 			if !staged {
 				folder = inner
 			}
@@ -126,6 +127,6 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 			return access.ReadWrite([]byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))) == nil
 		}
 		permitted := folder != "" && mayChange(folder) && mayChange(release.Root+folder)
-		return &release.Owner{Folder: folder, Permitted: permitted, Followed: followed, Staged: staged, Extent: extent}, nil
+		return &publisher.Owner{Folder: folder, Permitted: permitted, Followed: followed, Staged: staged, Extent: extent}, nil
 	})
 }

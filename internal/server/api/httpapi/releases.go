@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/permission"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
@@ -162,14 +163,14 @@ func (a *API) releaseRoutes() []memberRoute {
 }
 
 // withFolder returns a handler that passes the folder of a request to serve.
-func withFolder[T any](s releases, serve func(*request, release.Folder) (T, error)) handler {
+func withFolder[T any](s releases, serve func(*request, publisher.Folder) (T, error)) handler {
 	return handle(func(r *request) (none T, err error) {
 		if err := s.slots.Acquire(r.ctx, 1); err != nil {
 			return none, err
 		}
 		defer s.slots.Release(1)
 		store := kvstore.NewStore(&meteredConn{ClientConnInterface: r.Store.Conn}, grpc.MaxCallRecvMsgSize(sourceBytesMax))
-		return serve(r, release.Folder{Store: store, Prefix: r.Params.Get("prefix"), Timeout: 7 * time.Second})
+		return serve(r, publisher.Folder{Store: store, Prefix: r.Params.Get("prefix"), Timeout: 7 * time.Second})
 	})
 }
 
@@ -187,14 +188,14 @@ func (c *meteredConn) Invoke(ctx context.Context, method string, in, out any, o 
 	return err
 }
 
-func (s releases) list(r *request, f release.Folder) (o release.Overview, err error) {
+func (s releases) list(r *request, f publisher.Folder) (o publisher.Overview, err error) {
 	if o.List, err = f.List(r.Context()); err != nil {
 		return o, err
 	}
 	if o.Stages, err = f.Stages(r.Context()); err != nil {
 		return o, err
 	}
-	o.Reach, err = state.Newest(s.api.backend.View(), func(v *state.View) (release.Reach, error) {
+	o.Reach, err = state.Newest(s.api.backend.View(), func(v *state.View) (publisher.Reach, error) {
 		return folderIn(v, f.Prefix).Reach(r.Context())
 	})
 	if err != nil {
@@ -206,9 +207,9 @@ func (s releases) list(r *request, f release.Folder) (o release.Overview, err er
 	return o, err
 }
 
-func compareReleases(r *request, f release.Folder) (*release.Comparison, error) {
-	from, errFrom := r.Int("from", release.Live, 0, math.MaxInt64)
-	to, errTo := r.Int("to", release.Live, 0, math.MaxInt64)
+func compareReleases(r *request, f publisher.Folder) (*publisher.Comparison, error) {
+	from, errFrom := r.Int("from", publisher.Live, 0, math.MaxInt64)
+	to, errTo := r.Int("to", publisher.Live, 0, math.MaxInt64)
 	if err := cmp.Or(errFrom, errTo); err != nil {
 		return nil, err
 	}
@@ -222,18 +223,18 @@ func compareReleases(r *request, f release.Folder) (*release.Comparison, error) 
 		}
 		return &value
 	}
-	c, size := &release.Comparison{Keys: len(all), Changes: []release.Change{}}, 0
+	c, size := &publisher.Comparison{Keys: len(all), Changes: []publisher.Change{}}, 0
 	for _, d := range all {
 		if len(c.Changes) == reviewMax || size >= pageBytesMax {
 			break
 		}
-		c.Changes = append(c.Changes, release.Change{Name: []byte(d.Name), From: optional(d.From), To: optional(d.To)})
+		c.Changes = append(c.Changes, publisher.Change{Name: []byte(d.Name), From: optional(d.From), To: optional(d.To)})
 		size += len(d.Name) + len(d.From) + len(d.To)
 	}
 	return c, nil
 }
 
-func (s releases) rollBack(r *request, f release.Folder) (none release.Result, err error) {
+func (s releases) rollBack(r *request, f publisher.Folder) (none publisher.Result, err error) {
 	to, errTo := r.Int("to", 0, 1, math.MaxInt64)
 	expected, errCurrent := r.Int("current", 0, 1, math.MaxInt64)
 	user, errUser := s.user(r)
@@ -252,24 +253,24 @@ func (s releases) rollBack(r *request, f release.Folder) (none release.Result, e
 		return none, kvstore.Errorf(http.StatusConflict, "the current release is now %d, so nothing was changed", h.Current)
 	}
 	p.Author, p.Message = user, cmp.Or(r.Params.Get("message"), p.Message)
-	if err := release.CheckMessage(p.Message); err != nil {
+	if err := publisher.CheckMessage(p.Message); err != nil {
 		return none, err
 	}
 	f.Store = r.Store // The plan has shown that the folder fits, and the limit must not interrupt the write.
 	return f.Publish(r.Context(), p)
 }
 
-func (s releases) approve(r *request, f release.Folder) (release.Approved, error) {
+func (s releases) approve(r *request, f publisher.Folder) (publisher.Approved, error) {
 	number, errRelease := r.Int("release", 0, 1, math.MaxInt64)
 	stage, errStage := r.Int("stage", 0, 1, math.MaxInt32)
 	user, errUser := s.user(r)
 	if err := cmp.Or(errRelease, errStage, errUser); err != nil {
-		return release.Approved{}, err
+		return publisher.Approved{}, err
 	}
-	return f.Approve(r.Context(), user, release.Approved{Release: number, Stage: int(stage)})
+	return f.Approve(r.Context(), user, publisher.Approved{Release: number, Stage: int(stage)})
 }
 
-func (s releases) abort(r *request, f release.Folder) (w release.Withdrawal, err error) {
+func (s releases) abort(r *request, f publisher.Folder) (w publisher.Withdrawal, err error) {
 	user, err := s.user(r)
 	if err == nil {
 		w.Release, err = f.Abort(r.Context(), user)

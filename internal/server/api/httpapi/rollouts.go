@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
-	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
@@ -57,17 +57,17 @@ func (ro *rollouts) run(ctx context.Context) {
 }
 
 // start publishes a proposal, and returns once its first stage has begun. Later results are in the release's record.
-func (ro *rollouts) start(request context.Context, f release.Folder, p release.Proposal) (none release.Result, err error) {
+func (ro *rollouts) start(request context.Context, f publisher.Folder, p publisher.Proposal) (none publisher.Result, err error) {
 	done, err := ro.slots.Admit(f.Store)
 	if err != nil {
 		return none, err
 	}
 	type outcome struct {
-		result release.Result
+		result publisher.Result
 		err    error
 	}
 	outcomes := make(chan outcome, 2) // the start and the end; the request takes the first
-	p.Started = func(r release.Result) { outcomes <- outcome{result: r} }
+	p.Started = func(r publisher.Result) { outcomes <- outcome{result: r} }
 	publish := func(member context.Context) {
 		defer done()
 		ro.running.Add(1)
@@ -90,7 +90,7 @@ func (ro *rollouts) start(request context.Context, f release.Folder, p release.P
 	}
 }
 
-// authorizer returns the release.Proposal.Authorize of a request. The store checks the credentials of each call, but a waiting
+// authorizer returns the publisher.Proposal.Authorize of a request. The store checks the credentials of each call, but a waiting
 // rollout does not write the folder, and has no connection that the revocation of a certificate could close.
 func (m *member) authorizer(connection *tls.ConnectionState, user string, changes []plan.Change) func() error {
 	return func() error {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/publisher"
+	"github.com/kvorum/kvorum/internal/feature/release/subscriber"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -21,18 +23,18 @@ func TestRollouts_OutlastTheirRequestButNotTheirMember(t *testing.T) {
 		running, stop := context.WithCancel(t.Context())
 		defer stop()
 		member.Go(func() { ro.run(running) })
-		folder := func(i int) release.Folder {
-			return release.Folder{Store: store.Store, Prefix: fmt.Sprintf("/%d/", i), Timeout: time.Second}
+		folder := func(i int) publisher.Folder {
+			return publisher.Folder{Store: store.Store, Prefix: fmt.Sprintf("/%d/", i), Timeout: time.Second}
 		}
-		start := func(f release.Folder) error {
-			accept := release.Handler{Apply: func(context.Context, release.Content) error { return nil }}
-			agents.Go(func() { _ = f.Follow(t.Context(), release.Machine{Name: "m"}, accept) })
+		start := func(f publisher.Folder) error {
+			accept := subscriber.Handler{Apply: func(context.Context, release.Content) error { return nil }}
+			agents.Go(func() { _ = subscriber.Follow(t.Context(), f.Folder, release.Machine{Name: "m"}, accept) })
 			synctest.Wait()
 			request, end := context.WithCancel(t.Context())
 			defer end()
-			p, err := f.PlanEdit(request, release.Edit{Key: []byte(f.Prefix + "a"), Message: "why"})
+			p, err := f.PlanEdit(request, publisher.Edit{Key: []byte(f.Prefix + "a"), Message: "why"})
 			if err == nil {
-				p.Stages, err = release.ParseStages("1:manual", 0)
+				p.Stages, err = publisher.ParseStages("1:manual", 0)
 			}
 			if err == nil {
 				p.Limit = time.Minute
@@ -42,7 +44,7 @@ func TestRollouts_OutlastTheirRequestButNotTheirMember(t *testing.T) {
 		}
 		wantAfterTTL := func(status release.Status) {
 			t.Helper()
-			time.Sleep(release.LockTTL + time.Second)
+			time.Sleep(publisher.LockTTL + time.Second)
 			if h, err := folder(0).List(t.Context()); err != nil || h.Releases[0].Status != status {
 				t.Fatalf("got %+v and %v, want the status %s", h, err, status)
 			}
