@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
@@ -52,7 +52,7 @@ func TestGreeter_OutlastsAFrozenMember(t *testing.T) {
 		wait.For(t, "request IDs", func() bool {
 			var trailer metadata.MD
 			_, _ = health.Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
-			return len(trailer[requestid.PositionHeader]) > 0
+			return len(trailer[extension.PositionHeader]) > 0
 		})
 	}
 	c := must(client.New(client.Config{Endpoints: urls}))

@@ -169,7 +169,7 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 	for name, values := range came {
 		switch {
 		case strings.HasPrefix(name, ":"), strings.HasPrefix(name, "grpc-"), name == "content-type", name == "user-agent", name == "te",
-			name == rpc.Urgent, name == extension.ClusterHeader:
+			name == extension.UrgentHeader, name == extension.ClusterHeader:
 			// Headers of this connection, not of the request.
 		default:
 			headers[name] = values
@@ -286,7 +286,7 @@ func (f *forwarder) forwardRewritten(ctx context.Context, m *method, in, out []b
 	if err := f.invoke(ctx, m.path, request, response); err != nil {
 		return nil, err
 	}
-	if role, ok := response.(*pb.AuthRoleGetResponse); ok && metadata.ValueFromIncomingContext(ctx, permission.ClipHeader) != nil {
+	if role, ok := response.(*pb.AuthRoleGetResponse); ok && metadata.ValueFromIncomingContext(ctx, extension.ClipHeader) != nil {
 		f.namespace.Clip(role.Perm)
 	}
 	f.namespace.Response(response)

@@ -10,8 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/proxy/merge"
 	"github.com/kvorum/kvorum/internal/proxy/upstream"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
@@ -41,10 +40,10 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 		return nil, status.Error(codes.NotFound, "unknown service")
 	}
 	if position := h.up.Position(ctx); position.History != 0 {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(extension.PositionHeader, position.String())) // the call may have ended
 	}
 	h.pacer.Book(time.Now())
-	_ = grpc.SetTrailer(ctx, metadata.Pairs(failover.ProxyTrailer, "true"))
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(extension.ProxyTrailer, "true"))
 	_ = grpc.SetTrailer(ctx, h.pacer.Offer().Trailer())
 	return h.now(), nil
 }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
@@ -17,8 +18,8 @@ func (f *forwarder) invoke(ctx context.Context, path string, in, out any, o ...g
 	}
 	var header metadata.MD
 	err := f.up.Invoke(ctx, path, in, out, append(o, grpc.Header(&header))...)
-	if result := header[requestid.ResultHeader]; result != nil {
-		_ = grpc.SetHeader(ctx, metadata.MD{requestid.ResultHeader: result}) // the client may have left
+	if result := header[extension.ResultHeader]; result != nil {
+		_ = grpc.SetHeader(ctx, metadata.MD{extension.ResultHeader: result}) // the client may have left
 	}
 	return err
 }

@@ -11,7 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/test/bench/load"
 	"github.com/kvorum/kvorum/test/cputime"
 )
@@ -22,9 +22,9 @@ func (c *cluster) position(m *clusterMember) string {
 	c.await("a position", func() bool {
 		health := healthpb.NewHealthClient(m.client.ActiveConnection())
 		_, err := health.Check(c.t.Context(), &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
-		return err == nil && trailer[requestid.PositionHeader] != nil
+		return err == nil && trailer[extension.PositionHeader] != nil
 	})
-	return trailer[requestid.PositionHeader][0]
+	return trailer[extension.PositionHeader][0]
 }
 
 // BenchmarkRequestIDs saturates two clusters of three members in turn with puts of 256 bytes from 512 callers: one with

@@ -15,10 +15,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/test/internal/network"
 )
 
@@ -35,13 +34,13 @@ func TestResumedMember_HandsWritesBackUntilItHasCaughtUp(t *testing.T) {
 	}
 	defer conn.Close()
 	put := func() error {
-		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), rpc.HandBack, "true"), timeout)
+		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), extension.HandBackHeader, "true"), timeout)
 		defer cancel()
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("key")})
 		return err
 	}
 	caughtUp := func() bool {
-		ctx := metadata.AppendToOutgoingContext(t.Context(), requestid.CaughtUpHeader, "true")
+		ctx := metadata.AppendToOutgoingContext(t.Context(), extension.CaughtUpHeader, "true")
 		r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
 		return err == nil && r.Status == healthpb.HealthCheckResponse_SERVING
 	}

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -61,7 +62,7 @@ func TestIdempotencyKey_IsConfirmedByTheResponse(t *testing.T) {
 			} {
 				for _, want := range []string{q.first, q.second} {
 					r := u.With("Idempotency-Key", u.Addr()+q.line).Send(q.line, q.body)
-					if got := r.Header.Get(requestid.ResultHeader); got != want || r.Status == 0 || r.Status >= 500 {
+					if got := r.Header.Get(extension.ResultHeader); got != want || r.Status == 0 || r.Status >= 500 {
 						t.Errorf("%s at %s: %d with the result %q, want %q", q.line, u.Addr(), r.Status, got, want)
 					}
 				}

@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -29,7 +28,7 @@ func TestCutOffMember_HandsCallsBack(t *testing.T) {
 			return err == nil && s.Leader == 0
 		})
 		kv, asGoClient := pb.NewKVClient(follower.User().Conn()), metadata.AppendToOutgoingContext(ctx, "client-api-version", "3.7")
-		asGoClient = metadata.AppendToOutgoingContext(asGoClient, rpc.HandBack, "true") // for short holds
+		asGoClient = metadata.AppendToOutgoingContext(asGoClient, extension.HandBackHeader, "true") // for short holds
 		want := func(what string, err error, f *fault.Fault) {
 			t.Helper()
 			if status.Convert(err).Message() != f.Text {
@@ -114,7 +113,7 @@ func TestCutOffMember_FailsRenewalsEarlyOnlyForClientsThatMoveOn(t *testing.T) {
 		}{
 			{"etcd's Go client", true, onStream(ctx, "client-api-version", "3.7")},
 			{"etcd's Go client, requiring a leader", true, onStream(clientv3.WithRequireLeader(ctx), "client-api-version", "3.7")},
-			{"the proxy", true, onStream(ctx, failover.PoolHeader, "true")},
+			{"the proxy", true, onStream(ctx, extension.FailoverHeader, "true")},
 			{"another gRPC library", false, onStream(ctx)},
 			{"the gateway", false, byGateway(u)},
 			{"the gateway, with a version", false, byGateway(u.With("Grpc-Metadata-Client-Api-Version", "3.7"))},

@@ -18,9 +18,9 @@ import (
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -135,7 +135,7 @@ func TestStandby_SupersededSourceSendsItsClientsAway(t *testing.T) {
 			t.Errorf("the report: %s", text)
 		}
 		must(t, errorOf(c.Store().Get(ctx, "health")))
-		asProxy := metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
+		asProxy := metadata.AppendToOutgoingContext(ctx, extension.UrgentHeader, "true")
 		if _, err := pb.NewKVClient(source.User().Conn()).Range(asProxy, &pb.RangeRequest{Key: []byte("health")}); err == nil {
 			t.Error("the source passes the check of a proxy")
 		}

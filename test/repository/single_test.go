@@ -10,10 +10,12 @@ import (
 // A fix to one copy of this code would miss the others.
 func TestSharedCode_HasOneCopy(t *testing.T) {
 	owners := map[string]string{
-		"http.Transport{": "internal/system/resolve/transport.go",
-		"BOMOverride(":    "internal/system/textfile/textfile.go",
-		`"\ufeff")`:       "internal/system/textfile/textfile.go",
-		`desc = "`:        "internal/connect/kvstore/cancelreason.go",
+		"http.Transport{":    "internal/system/resolve/transport.go",
+		`Header = "kvorum-`:  "internal/protocol/extension/headers.go",
+		`Trailer = "kvorum-`: "internal/protocol/extension/headers.go",
+		"BOMOverride(":       "internal/system/textfile/textfile.go",
+		`"\ufeff")`:          "internal/system/textfile/textfile.go",
+		`desc = "`:           "internal/connect/kvstore/cancelreason.go",
 	}
 	for _, p := range packages(t) {
 		if strings.HasPrefix(p.name(), "test/") {

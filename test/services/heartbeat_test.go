@@ -12,13 +12,14 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
 // heartbeatsOn opens a watch stream, and returns a function that sends a heartbeat on it.
 func heartbeatsOn(t *testing.T, conn grpc.ClientConnInterface) func(...*heartbeatpb.Holding) *heartbeatpb.Response {
-	stream, err := pb.NewWatchClient(conn).Watch(metadata.AppendToOutgoingContext(within(t), heartbeatpb.Header, "true"))
+	stream, err := pb.NewWatchClient(conn).Watch(metadata.AppendToOutgoingContext(within(t), extension.HeartbeatHeader, "true"))
 	must(t, err)
 	must(t, stream.Send(resume.Create(&pb.WatchCreateRequest{Key: []byte("/shop/watched")})))
 	if created, err := stream.Recv(); err != nil || heartbeatpb.Of(created).GetOffer() == nil {

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // unconfirmed returns the endpoints that a write should avoid if it cannot be repeated. A member that is cut off passes
@@ -26,7 +26,7 @@ func (p *Pool) unconfirmed(ctx context.Context, grace time.Duration) (avoid []*E
 	p.probeAllLocked() // during a long election none confirms, and only a probe distinguishes a waiting member from a frozen one
 	p.mu.Unlock()
 
-	checking, cancel := context.WithCancel(metadata.AppendToOutgoingContext(requireLeader(p.ctx), requestid.ConfirmHeader, "true"))
+	checking, cancel := context.WithCancel(metadata.AppendToOutgoingContext(requireLeader(p.ctx), extension.ConfirmHeader, "true"))
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	defer time.AfterFunc(verifyTimeOf(ctx), cancel).Stop()

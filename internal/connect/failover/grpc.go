@@ -16,9 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // DialOptions make a gRPC connection send its calls through the pool. Its resolver must report the pool's addresses.
@@ -154,7 +153,7 @@ func (p *Pool) deliver(ctx context.Context, next attemptSpec) (*call, action, er
 		mayMove, hasNext := p.prospects(ctx, &next)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
 		libraryRetries := !p.options.Proxy && len(p.Endpoints()) > 1
-		c := p.newCall(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries)), next, mayMove)
+		c := p.newCall(metadata.AppendToOutgoingContext(ctx, extension.HandBackHeader, strconv.FormatBool(hasNext || libraryRetries)), next, mayMove)
 		err := p.send(c)
 		e := c.endpoint
 		if errors.Is(err, errForeign) && p.rejectedAsForeign(ctx, c, attempts) {
@@ -179,7 +178,7 @@ func (p *Pool) deliver(ctx context.Context, next attemptSpec) (*call, action, er
 		}
 		next.tried = append(next.tried, e)
 		if next.awaits == anEvent {
-			ctx = metadata.AppendToOutgoingContext(ctx, requestid.RepetitionHeader, "1")
+			ctx = metadata.AppendToOutgoingContext(ctx, extension.RepetitionHeader, "1")
 		}
 	}
 }

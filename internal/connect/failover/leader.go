@@ -6,12 +6,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/metadata"
-)
 
-// These trailers are present in the response to a health check if the server has that role.
-const (
-	LeaderTrailer = "kvorum-leader"
-	ProxyTrailer  = "kvorum-proxy"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // leaderMemory is how long a pool relies on that trailer.
@@ -36,8 +32,8 @@ func PreferLeader(ctx context.Context) context.Context {
 func (p *Pool) observeRole(e *Endpoint, trailer metadata.MD) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e.isProxy = trailer[ProxyTrailer] != nil
-	if trailer[LeaderTrailer] != nil {
+	e.isProxy = trailer[extension.ProxyTrailer] != nil
+	if trailer[extension.LeaderTrailer] != nil {
 		p.mu.leader = knownLeader{e, time.Now()}
 	} else if p.mu.leader.endpoint == e {
 		p.mu.leader = knownLeader{}

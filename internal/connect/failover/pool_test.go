@@ -29,7 +29,6 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // member is a server that responds to each call with an empty message, except to watches.
@@ -71,24 +70,24 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	if isProbe {
 		m.probes.Add(1)
 		if m.isProxy.Load() {
-			s.SetTrailer(metadata.Pairs(ProxyTrailer, "true"))
+			s.SetTrailer(metadata.Pairs(extension.ProxyTrailer, "true"))
 		} else if m.leads.Load() {
-			s.SetTrailer(metadata.Pairs(LeaderTrailer, "true"))
+			s.SetTrailer(metadata.Pairs(extension.LeaderTrailer, "true"))
 		}
-		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.lineageID.Load(), Offset: m.offset.Load()}.String()))
+		s.SetTrailer(metadata.Pairs(extension.PositionHeader, requestid.Position{History: m.lineageID.Load(), Offset: m.offset.Load()}.String()))
 		s.SetTrailer((&heartbeatpb.Offer{IntervalMs: m.interval.Load()}).Trailer())
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
-		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {
+		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), extension.CaughtUpHeader)) > 0 {
 			response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
 		}
 	} else {
 		m.calls.Add(1)
 		fields, _ := metadata.FromIncomingContext(s.Context())
-		m.id.Store(fmt.Sprint(fields[requestid.Header], fields[requestid.PositionHeader]))
-		m.handBack.Store(fmt.Sprint(metadata.ValueFromIncomingContext(s.Context(), rpc.HandBack)))
+		m.id.Store(fmt.Sprint(fields[requestid.Header], fields[extension.PositionHeader]))
+		m.handBack.Store(fmt.Sprint(metadata.ValueFromIncomingContext(s.Context(), extension.HandBackHeader)))
 		delay += time.Duration(m.work.Load())
 	}
-	awaitsQuorum := m.unconfirmed.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.ConfirmHeader)) > 0
+	awaitsQuorum := m.unconfirmed.Load() && len(metadata.ValueFromIncomingContext(s.Context(), extension.ConfirmHeader)) > 0
 	switch {
 	case isProbe && m.cutOff.Load():
 		return rpctypes.ErrGRPCNoLeader
@@ -329,7 +328,7 @@ func TestPool_ProbesAndAnnouncesOnlyIfUseful(t *testing.T) {
 		simulate(t, size, func(t *testing.T, c *cluster) {
 			c.failures(get)
 			if got := c.members[0].handBack.Load(); got != handBack {
-				t.Errorf("%d endpoints: %s is %s", size, rpc.HandBack, got)
+				t.Errorf("%d endpoints: %s is %s", size, extension.HandBackHeader, got)
 			}
 			time.Sleep(time.Minute)
 			if _, probes := c.received(); probes > map[int]int64{1: 0, 3: 3}[size] { // the survey

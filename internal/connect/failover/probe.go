@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 const (
@@ -108,7 +108,7 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 		close(r.done)
 		return r
 	}
-	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), requestid.CaughtUpHeader, "true")
+	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), extension.CaughtUpHeader, "true")
 	ctx, r.cancel = context.WithCancel(requireLeader(ctx))
 	overdue := e.probeLimit()
 	second := overdue + p.timingLocked().recheck
@@ -211,7 +211,7 @@ func requireLeader(ctx context.Context) context.Context {
 func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (requestid.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.budget.Interval().Extend(probeTimeout))
 	defer cancel()
-	ctx = metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
+	ctx = metadata.AppendToOutgoingContext(ctx, extension.UrgentHeader, "true")
 	var trailer metadata.MD
 	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
 	reply, position := replyOf(trailer)

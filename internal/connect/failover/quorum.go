@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
@@ -23,7 +23,7 @@ const quorumWait = 4 * time.Second
 // confirmsQuorum reports whether a member belongs to a lineage, and confirms its quorum. The member holds the check during
 // an election.
 func (p *Pool) confirmsQuorum(ctx context.Context, conn grpc.ClientConnInterface, to pin, id lineage.ID) bool {
-	r, _ := p.ask(metadata.AppendToOutgoingContext(ctx, requestid.ConfirmHeader, "true"), conn, to)
+	r, _ := p.ask(metadata.AppendToOutgoingContext(ctx, extension.ConfirmHeader, "true"), conn, to)
 	return r.belongsTo(id) && !r.superseded
 }
 

@@ -20,7 +20,7 @@ type evidence struct {
 	roundTrip time.Duration // a decaying maximum of the durations of health checks
 	lineageID uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
 	reported  time.Time     // when it last passed or returned a position
-	isProxy   bool          // the last response had ProxyTrailer
+	isProxy   bool          // the last response had extension.ProxyTrailer
 
 	// From the checks of a proxy.
 	discovered bool   // its address was not configured

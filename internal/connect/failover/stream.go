@@ -10,16 +10,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
-
-// PoolHeader marks a stream of renewals whose client fails over. A member that is cut off ends such a stream early.
-const PoolHeader = "kvorum-fails-over"
 
 // newStream opens a stream, which follows the rule of its method.
 func (p *Pool) newStream(
@@ -28,10 +25,10 @@ func (p *Pool) newStream(
 	_ = p.awaitCluster(ctx, conn, false) // only writes fail
 	switch rules[method] {
 	case renews:
-		ctx = metadata.AppendToOutgoingContext(ctx, PoolHeader, "true")
+		ctx = metadata.AppendToOutgoingContext(ctx, extension.FailoverHeader, "true")
 	case restartsList:
 		// The pool leaves a starting member on its own. Without the header, that member would end the connection; see rpc.Divert.
-		ctx = metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false")
+		ctx = metadata.AppendToOutgoingContext(ctx, extension.HandBackHeader, "false")
 	}
 	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries(method)}
 	s.queues = method == heartbeatpb.Turns_Take_FullMethodName

@@ -20,7 +20,6 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // A pool uses one lineage (F4). Each request names it, and a member of another one rejects the request. So there is no time
@@ -215,7 +214,7 @@ func fingerprintOf(id lineage.ID) uint64 { return uninverted(binary.BigEndian.Ui
 func uninverted(lineageID uint64) uint64 { return min(lineageID, ^lineageID) }
 
 func replyOf(trailer metadata.MD) (r reply, position requestid.Position) {
-	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {
+	if texts := trailer[extension.PositionHeader]; len(texts) > 0 {
 		position = requestid.ParsePosition(texts[0])
 	}
 	values := trailer[extension.LineageTrailer]
@@ -235,7 +234,7 @@ func (r reply) isOtherThan(id lineage.ID) bool {
 // ask returns the reply of one member. Unlike a probe, it requires no leader: a cluster must not lose its votes during an election.
 func (p *Pool) ask(ctx context.Context, conn grpc.ClientConnInterface, to pin) (_ reply, responded bool) {
 	var trailer metadata.MD
-	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, pinKey{}, to), rpc.Urgent, "true")
+	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, pinKey{}, to), extension.UrgentHeader, "true")
 	response, err := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest), grpc.Trailer(&trailer))
 	if err != nil && status.Code(err) != codes.Unimplemented {
 		return reply{}, false

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -21,7 +22,7 @@ const repeatTimeout = 10 * time.Second
 func (p *Pool) write(ctx context.Context, r *request) error {
 	p.awaitMember(ctx) // before it takes a position, which would age meanwhile
 	hasID := slices.ContainsFunc(metadata.ValueFromOutgoingContext(ctx, requestid.Header), func(id string) bool { return id != "" })
-	if texts := metadata.ValueFromOutgoingContext(ctx, requestid.PositionHeader); len(texts) > 0 {
+	if texts := metadata.ValueFromOutgoingContext(ctx, extension.PositionHeader); len(texts) > 0 {
 		lineageID := requestid.ParsePosition(texts[0]).History
 		switch {
 		case lineageID == 0 || !hasID:
@@ -36,7 +37,7 @@ func (p *Pool) write(ctx context.Context, r *request) error {
 		if position.History == 0 {
 			break
 		}
-		fields := []string{requestid.PositionHeader, position.String()}
+		fields := []string{extension.PositionHeader, position.String()}
 		if !hasID {
 			fields = append(fields, requestid.Header, requestid.New())
 		}

@@ -11,19 +11,13 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
-// ClipHeader asks a proxy with a namespace to narrow the permissions of a role that extend beyond it, instead of omitting them.
-const ClipHeader = "kvorum-clip-permissions"
-
-// WholeTrailer is in the response to such a request if it omits no permission. A proxy before 0.10.0 may omit some, and forwards
-// no trailer.
-const WholeTrailer = "kvorum-whole-permissions"
-
-// ConfirmWhole adds WholeTrailer to the response of a server, if the request has ClipHeader.
+// ConfirmWhole adds extension.WholeTrailer to the response of a server, if the request has extension.ClipHeader.
 func ConfirmWhole(ctx context.Context) {
-	if metadata.ValueFromIncomingContext(ctx, ClipHeader) != nil {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(WholeTrailer, "true")) // the client may have left
+	if metadata.ValueFromIncomingContext(ctx, extension.ClipHeader) != nil {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(extension.WholeTrailer, "true")) // the client may have left
 	}
 }
 
@@ -42,11 +36,11 @@ func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) 
 		return Held{}, rpctypes.Error(err)
 	}
 	h := Held{Roles: u.Roles}
-	ctx = metadata.AppendToOutgoingContext(ctx, ClipHeader, "true")
+	ctx = metadata.AppendToOutgoingContext(ctx, extension.ClipHeader, "true")
 	for _, name := range u.Roles {
 		var trailer metadata.MD
 		role, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: name}, grpc.Trailer(&trailer))
-		h.mayLackSome = h.mayLackSome || (err == nil && trailer[WholeTrailer] == nil)
+		h.mayLackSome = h.mayLackSome || (err == nil && trailer[extension.WholeTrailer] == nil)
 		if err != nil && !kvstore.Is(err, rpctypes.ErrRoleNotFound) { // a built-in role need not exist
 			return Held{}, rpctypes.Error(err)
 		}

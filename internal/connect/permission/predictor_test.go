@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // narrowAuth shows only a grant on /c/. If it does not confirm that, it is a proxy of 0.9.0, which omits a wider one.
@@ -28,7 +30,7 @@ func (narrowAuth) UserGet(context.Context, *pb.AuthUserGetRequest, ...grpc.CallO
 func (a narrowAuth) RoleGet(_ context.Context, _ *pb.AuthRoleGetRequest, options ...grpc.CallOption) (*pb.AuthRoleGetResponse, error) {
 	for _, o := range options {
 		if o, ok := o.(grpc.TrailerCallOption); ok && a.confirms {
-			*o.TrailerAddr = metadata.Pairs(WholeTrailer, "true")
+			*o.TrailerAddr = metadata.Pairs(extension.WholeTrailer, "true")
 		}
 	}
 	return &pb.AuthRoleGetResponse{Perm: []*authpb.Permission{{Key: []byte("/c/"), RangeEnd: []byte("/c0")}}}, nil

@@ -17,7 +17,7 @@ type heartbeats struct {
 }
 
 // OffersHeartbeats reports whether the server of the current connection accepts heartbeats. A server does so only if the
-// stream's context has heartbeatpb.Header.
+// stream's context has extension.HeartbeatHeader.
 func (s *Stream) OffersHeartbeats() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

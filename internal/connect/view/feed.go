@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/resume"
-	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/protocol/pace"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -71,7 +71,7 @@ func (w *watcher) join(ctx context.Context) {
 		fd = newFeed(ctx, w.store)
 	} else if fd == nil || fd.ctx.Err() != nil {
 		if w.store.Holdings != nil {
-			ctx = metadata.AppendToOutgoingContext(ctx, heartbeatpb.Header, "true")
+			ctx = metadata.AppendToOutgoingContext(ctx, extension.HeartbeatHeader, "true")
 		}
 		fd = newFeed(ctx, w.store)
 		feeds.byClient[w.store.Watch] = fd

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/feature/route"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
@@ -40,7 +41,7 @@ func (id RequestID) attach(ctx context.Context) context.Context {
 	case id.Position == "":
 		return metadata.AppendToOutgoingContext(ctx, requestid.Header, id.Text)
 	}
-	return metadata.AppendToOutgoingContext(ctx, requestid.Header, id.Text, requestid.PositionHeader, id.Position)
+	return metadata.AppendToOutgoingContext(ctx, requestid.Header, id.Text, extension.PositionHeader, id.Position)
 }
 
 // Enqueue has a member add a job. See LacksService for the error of a store that cannot.
@@ -59,7 +60,7 @@ func addedOf(r *queuepb.PutResponse) (_ Added, err error) {
 	return Added{ID: r.GetId(), Duplicate: r.GetDuplicate()}, err
 }
 
-// Put appends a job to a queue. It also returns the value of requestid.ResultHeader, if there is one.
+// Put appends a job to a queue. It also returns the value of extension.ResultHeader, if there is one.
 func (m *Module) Put(ctx context.Context, c Caller, name string, job *queuepb.Job, id RequestID) (_ Added, result string, _ error) {
 	var header metadata.MD
 	added, err := Enqueue(ctx, c.Store, name, job, id, grpc.Header(&header))
@@ -69,7 +70,7 @@ func (m *Module) Put(ctx context.Context, c Caller, name string, job *queuepb.Jo
 	if len(job.Key) == 0 && id.Text == "" {
 		added.Duplicate = false // a proxy has repeated its own call
 	}
-	return added, cmp.Or(header[requestid.ResultHeader]...), err
+	return added, cmp.Or(header[extension.ResultHeader]...), err
 }
 
 // A Submission is a job on its way through add.

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/resume"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
@@ -37,7 +38,7 @@ func digestOf(id string, job *queuepb.Job) []byte {
 	return fmt.Appendf(nil, "%.16x", digest.Sum(nil))
 }
 
-// putOnce is raceToAdd for a request that may have an ID. It also returns the value of requestid.ResultHeader, if there is one.
+// putOnce is raceToAdd for a request that may have an ID. It also returns the value of extension.ResultHeader, if there is one.
 //
 // The transaction that adds a job depends on the state of the queue, so it cannot carry the ID. A put of the job's digest,
 // its marker, carries it instead, and the key of the job then decides which attempt adds it. Unless the request names that key,
@@ -62,7 +63,7 @@ func (q *queue) putOnce(ctx context.Context, c Caller, job *queuepb.Job, id Requ
 	var header metadata.MD
 	marker := &pb.PutRequest{Key: []byte(q.Folder(queueplan.IDs)), Value: digestOf(id.Text, job)}
 	written, err := c.Store.KV.Put(id.attach(ctx), marker, grpc.Header(&header))
-	revision, result := written.GetHeader().GetRevision(), cmp.Or(header[requestid.ResultHeader]...)
+	revision, result := written.GetHeader().GetRevision(), cmp.Or(header[extension.ResultHeader]...)
 	switch {
 	case len(job.Key) > 0 && kvstore.Is(err, fault.NoSpace): // a duplicate needs no space, and add explains its own rejection
 	case err != nil:

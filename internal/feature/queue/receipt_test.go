@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/protocol/keyspace"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -76,7 +76,7 @@ func TestReserve_IsOnlyForWorkers(t *testing.T) {
 		expecting := func(want bool) client {
 			return c.as("", func(call memstore.Call) error {
 				sent, _ := metadata.FromOutgoingContext(call.Context)
-				if got := len(sent[keyspace.ReserveHeader]) > 0; call.Writes() && got != want {
+				if got := len(sent[extension.ReserveHeader]) > 0; call.Writes() && got != want {
 					t.Errorf("reserve %v for %v", got, call.Request)
 				}
 				return call.Execute()

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/feature/route"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
@@ -262,7 +263,7 @@ func FormatPut(job *queuepb.Job) url.Values {
 }
 
 func requestIDOf(r *route.Request) RequestID {
-	return RequestID{requestid.FromHTTP(r.Header.Get(requestid.Header)), requestid.FromHTTP(r.Header.Get(requestid.PositionHeader))}
+	return RequestID{requestid.FromHTTP(r.Header.Get(requestid.Header)), requestid.FromHTTP(r.Header.Get(extension.PositionHeader))}
 }
 
 func (m *Module) servePut(r *route.Request, name string) (any, error) {
@@ -275,7 +276,7 @@ func (m *Module) servePut(r *route.Request, name string) (any, error) {
 	}
 	added, result, err := m.Put(r.Context(), callerOf(r), name, job, requestIDOf(r))
 	if result != "" {
-		r.Writer.Header().Set(requestid.ResultHeader, result)
+		r.Writer.Header().Set(extension.ResultHeader, result)
 	}
 	if err != nil || added.Duplicate {
 		return added, err
@@ -292,7 +293,7 @@ func (m *Module) serveTake(r *route.Request, name string) (any, error) {
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
 	t := Take{TTL: ttl, Wait: wait, Worker: clip(cmp.Or(r.Params.Get("worker"), host)), ID: requestIDOf(r).Text}
-	t.IsRepetition = t.ID != "" && r.Header.Get(requestid.RepetitionHeader) != ""
+	t.IsRepetition = t.ID != "" && r.Header.Get(extension.RepetitionHeader) != ""
 	c, err := m.takeUnmarked(r.Context(), callerOf(r), name, t)
 	if c == nil {
 		return nil, err
@@ -303,7 +304,7 @@ func (m *Module) serveTake(r *route.Request, name string) (any, error) {
 	h.Set(HeaderAttempt, strconv.Itoa(c.Attempts))
 	h.Set(HeaderWaited, strconv.FormatInt(c.Began.Sub(began).Milliseconds(), 10))
 	if c.result != "" {
-		h.Set(requestid.ResultHeader, c.result)
+		h.Set(extension.ResultHeader, c.result)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(c.Body)))
 	return route.Response{Body: c.Body}, nil

@@ -14,10 +14,10 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 const namespaceBytesMax = 4 << 10
@@ -60,6 +60,9 @@ type Service struct {
 	// Identify returns the host's own gRPC services with the credentials of a call, and Caller.Key.
 	Identify func(context.Context) (kvstore.Store, string)
 
+	// Header returns the first value of a header of a call. Servers pass rpc.Header, so that clients need not link that package.
+	Header func(ctx context.Context, name string) (value string, ok bool)
+
 	// UrgentFailed receives the errors of Renew and Release.
 	UrgentFailed func(error)
 }
@@ -87,7 +90,7 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	if !s.Module.member.HasCommands(ctx) {
 		return nil, errEarlierFormat
 	}
-	all, hasID := make([]*Submission, len(jobs)), headerOf(ctx, requestid.Header) != ""
+	all, hasID := make([]*Submission, len(jobs)), s.header(ctx, requestid.Header) != ""
 	for i, job := range jobs {
 		all[i] = &Submission{Index: i, job: job}
 		if hasID {
@@ -156,7 +159,7 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 	if r.Probe {
 		return &queuepb.ClaimResponse{Repeated: isRepetition()}, nil
 	}
-	if headerOf(ctx, tentativeHeader) != "" {
+	if s.header(ctx, extension.TentativeHeader) != "" {
 		isAdmitted, end := q.admitTentative(ctx, c)
 		defer end()
 		if !isAdmitted && !isRepetition() { // an earlier attempt may have claimed the last job
@@ -169,7 +172,7 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 
 	response, err := q.assign(ctx, c, r.Workers, propose)
 	// A proxy of version 0.9.0 sends no request ID, and takes a missing claim for an empty queue.
-	for more := response; more.GetIncomplete() && headerOf(ctx, requestid.Header) == ""; {
+	for more := response; more.GetIncomplete() && s.header(ctx, requestid.Header) == ""; {
 		more, _ = q.assign(ctx, c, r.Workers[len(response.Claims):], propose) // an error must not lose the claims so far
 		response.Claims, response.Incomplete = append(response.Claims, more.GetClaims()...), more == nil || more.Incomplete
 	}
@@ -183,8 +186,8 @@ func (s Service) Take(ctx context.Context, r *queuepb.TakeRequest) (*queuepb.Tak
 	if err != nil {
 		return nil, err
 	}
-	t := Take{TTL: time.Duration(worker.Ttl), Wait: time.Duration(r.Wait), Worker: worker.Name, ID: headerOf(ctx, requestid.Header)}
-	t.IsRepetition = t.ID != "" && headerOf(ctx, requestid.RepetitionHeader) != ""
+	t := Take{TTL: time.Duration(worker.Ttl), Wait: time.Duration(r.Wait), Worker: worker.Name, ID: s.header(ctx, requestid.Header)}
+	t.IsRepetition = t.ID != "" && s.header(ctx, extension.RepetitionHeader) != ""
 	if deadline, ok := ctx.Deadline(); ok { // a call that has moved here has less time left
 		t.Wait = min(t.Wait, deadline.Sub(began)*3/4)
 	}
@@ -245,8 +248,8 @@ func (s Service) open(ctx context.Context, namespace []byte, name string, checks
 	return s.Module.queueIn(string(namespace), name), Caller{store, key}, nil
 }
 
-func headerOf(ctx context.Context, name string) string {
-	value, _ := rpc.Header(ctx, name)
+func (s Service) header(ctx context.Context, name string) string {
+	value, _ := s.Header(ctx, name)
 	return requestid.FromHTTP(value)
 }
 

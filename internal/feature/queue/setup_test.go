@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // name is the queue that a client uses.
@@ -68,7 +69,7 @@ func (storeMember) LeasedKeys(context.Context) (iter.Seq[string], error) {
 
 func commandOf(ctx context.Context, kind state.Kind, m proto.Message, request []byte) state.Command {
 	c := state.Command{Kind: kind, Request: m}
-	if id := headerOf(ctx, requestid.Header); id != "" {
+	if id := (Service{Header: rpc.Header}).header(ctx, requestid.Header); id != "" {
 		c.Identify(id, request, requestid.Position{})
 	}
 	return c
@@ -97,7 +98,7 @@ func (m storeMember) IsRepetition(ctx context.Context, c *queuepb.ClaimCommand) 
 
 // serve executes a call of the service, or else of the store.
 func (c client) serve(call memstore.Call) (err error) {
-	service := Service{Module: c.member, Identify: func(context.Context) (kvstore.Store, string) { return c.caller.Store, c.caller.Key }}
+	service := Service{Module: c.member, Header: rpc.Header, Identify: func(context.Context) (kvstore.Store, string) { return c.caller.Store, c.caller.Key }}
 	headers, _ := metadata.FromOutgoingContext(call.Context)
 	ctx := metadata.NewIncomingContext(metadata.NewOutgoingContext(call.Context, nil), headers)
 	var response proto.Message

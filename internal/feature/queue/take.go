@@ -35,7 +35,7 @@ type Claim struct {
 	Receipt  Receipt
 	Began    time.Time // the claim lasts for its TTL from this time, at least
 
-	result string // the value of requestid.ResultHeader, if the take's ID was honored
+	result string // the value of extension.ResultHeader, if the take's ID was honored
 }
 
 // Take claims the oldest free job. It returns nil if there is none within the time to wait. The waiting workers of a host are served in

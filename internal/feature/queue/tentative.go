@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
@@ -25,9 +26,6 @@ import (
 // the outcome of all attempts of a call, although a slower one could still claim a job. It reports a refusal only if no attempt can have
 // been executed. Otherwise it reports an uncertain outcome, which the proxy resolves with an ordinary claim under the same ID.
 
-// tentativeHeader marks a tentative claim. Earlier versions ignore it.
-const tentativeHeader = "kvorum-tentative"
-
 // tentativeWaitMax is how long a member holds a tentative claim before it proposes it anyway.
 const tentativeWaitMax = 500 * time.Millisecond
 
@@ -42,7 +40,7 @@ func (q *queue) sendClaim(ctx context.Context, c Caller, id RequestID, workers [
 	}
 	id.Text = cmp.Or(id.Text, requestid.New())
 	ctx = id.attach(ctx)
-	r, err := member.Claim(metadata.AppendToOutgoingContext(ctx, tentativeHeader, "1"), request)
+	r, err := member.Claim(metadata.AppendToOutgoingContext(ctx, extension.TentativeHeader, "1"), request)
 	switch {
 	case err != nil && status.Convert(err).Message() == status.Convert(errNoFreeJob).Message():
 		return new(queuepb.ClaimResponse), nil

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -25,7 +26,7 @@ func (r *Request) Once() pb.KVClient { return pb.NewKVClient(onceConn{r.Store.Co
 
 // Repeated reports whether the write of Once has received the outcome of an earlier attempt.
 func (r *Request) Repeated() bool {
-	return r.Writer.Header().Get(requestid.ResultHeader) == requestid.Repeated
+	return r.Writer.Header().Get(extension.ResultHeader) == requestid.Repeated
 }
 
 // onceConn gives calls the ID of an HTTP request, and copies their result header to its response.
@@ -35,15 +36,15 @@ type onceConn struct {
 }
 
 func (c onceConn) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	for _, name := range []string{requestid.Header, requestid.PositionHeader} {
+	for _, name := range []string{requestid.Header, extension.PositionHeader} {
 		if value := c.request.Header.Get(name); value != "" {
 			ctx = metadata.AppendToOutgoingContext(ctx, name, requestid.FromHTTP(value))
 		}
 	}
 	var header metadata.MD
 	err := c.ClientConnInterface.Invoke(ctx, method, in, out, append(o, grpc.Header(&header))...)
-	if result := header[requestid.ResultHeader]; len(result) > 0 {
-		c.request.Writer.Header().Set(requestid.ResultHeader, result[0])
+	if result := header[extension.ResultHeader]; len(result) > 0 {
+		c.request.Writer.Header().Set(extension.ResultHeader, result[0])
 	}
 	return err
 }

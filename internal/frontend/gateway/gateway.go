@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/protocol/electionpb"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/lockpb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
@@ -118,7 +119,7 @@ func passesOn(header string) (name string, passes bool) {
 
 // responseHeader maps gRPC metadata to an HTTP header. The result of a request ID has the same name as below /api/v1.
 func responseHeader(name string) (header string, passes bool) {
-	if name == requestid.ResultHeader {
+	if name == extension.ResultHeader {
 		return name, true
 	}
 	return runtime.MetadataHeaderPrefix + name, true
@@ -145,7 +146,7 @@ func idempotencyKey(_ context.Context, r *http.Request) metadata.MD {
 // noHandBack makes a member that cannot serve a request hold it, as etcd does. Clients of the gateway, such as Patroni, leave
 // a member that is silent, but take an early error as final.
 func noHandBack(context.Context, *http.Request) metadata.MD {
-	return metadata.Pairs(rpc.HandBack, "false")
+	return metadata.Pairs(extension.HandBackHeader, "false")
 }
 
 // limited returns the error of an oversized gRPC request for an oversized body.
@@ -179,8 +180,8 @@ func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w htt
 		code = runtime.HTTPStatusFromCode(s.Code())
 	}
 	md, _ := runtime.ServerMetadataFromContext(ctx)
-	if md.HeaderMD[requestid.ResultHeader] != nil {
-		w.Header().Set(requestid.ResultHeader, md.HeaderMD[requestid.ResultHeader][0])
+	if md.HeaderMD[extension.ResultHeader] != nil {
+		w.Header().Set(extension.ResultHeader, md.HeaderMD[extension.ResultHeader][0])
 	}
 	w.Header().Del("Trailer")
 	w.Header().Del("Transfer-Encoding")

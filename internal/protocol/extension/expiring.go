@@ -11,9 +11,6 @@ import (
 // A client sends ExpiringHeader with an unsorted, unfiltered request that has a range end. The response then has an
 // additional field with one bit for each key. Proxies pass on both; etcd and earlier versions ignore the header.
 
-// ExpiringHeader is the name of the metadata that requests the field. Its value is ignored.
-const ExpiringHeader = "kvorum-expiring"
-
 // expiringField is a number that RangeResponse does not use.
 const expiringField = 1000
 

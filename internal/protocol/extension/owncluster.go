@@ -10,15 +10,6 @@ import (
 // This file defines how a client with several endpoints keeps its requests from reaching another cluster. Members
 // report their lineage without a login, and reject the requests that expect another one. etcd and versions up to 0.7 do neither.
 
-const (
-	// LineageTrailer is the trailer of a health check that contains the member's encoded lineage.
-	LineageTrailer = "kvorum-lineage-bin"
-
-	// ClusterHeader is the gRPC metadata or HTTP header with the history ID that a request expects. An HTTP response has it if the
-	// request was rejected for that reason.
-	ClusterHeader = "kvorum-expected-history"
-)
-
 // ForeignCluster rejects a request before anything of it is executed.
 var ForeignCluster = &fault.Fault{Code: fault.Unavailable, Text: "kvorum: this member belongs to another cluster than the client's other endpoints"}
 

@@ -23,9 +23,6 @@ import (
 //
 // The grant travels with the transaction, and not the reverse, so that every proxy with a namespace sees the keys.
 
-// TxnLeaseHeader is the name of the metadata with the TTL, in seconds.
-const TxnLeaseHeader = "kvorum-grant"
-
 // leaseTTLField is a number that TxnResponse does not use.
 const leaseTTLField = 1000
 

@@ -8,10 +8,6 @@ import (
 )
 
 const (
-	// Header is the gRPC metadata with which a watch stream asks for an Offer. Its value is ignored. Such a stream may
-	// also receive progress notifications that it has not requested.
-	Header = "kvorum-heartbeat"
-
 	// RequestBytesMax limits the size of a Request. It allows for about a thousand instances of services.
 	RequestBytesMax = 256 << 10
 

@@ -1,18 +1,16 @@
 package heartbeatpb
 
-import "strconv"
+import (
+	"strconv"
 
-// The trailers of a health check that contain the fields of an Offer.
-const (
-	clientsTrailer  = "kvorum-clients"
-	intervalTrailer = "kvorum-interval-ms"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // Trailer returns the gRPC trailer with which a health check reports the fields of an offer.
 func (x *Offer) Trailer() map[string][]string {
-	trailer := map[string][]string{intervalTrailer: {strconv.FormatInt(x.IntervalMs, 10)}}
+	trailer := map[string][]string{extension.IntervalTrailer: {strconv.FormatInt(x.IntervalMs, 10)}}
 	if x.Clients > 0 {
-		trailer[clientsTrailer] = []string{strconv.FormatInt(x.Clients, 10)}
+		trailer[extension.ClientsTrailer] = []string{strconv.FormatInt(x.Clients, 10)}
 	}
 	return trailer
 }
@@ -25,5 +23,5 @@ func OfferOf(trailer map[string][]string) *Offer {
 		}
 		return n
 	}
-	return &Offer{Clients: field(clientsTrailer), IntervalMs: field(intervalTrailer)}
+	return &Offer{Clients: field(extension.ClientsTrailer), IntervalMs: field(extension.IntervalTrailer)}
 }

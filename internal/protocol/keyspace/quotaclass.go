@@ -59,7 +59,3 @@ func ClassOfWatcher(key, end []byte) QuotaClass {
 	}
 	return ReleaseWatcher
 }
-
-// ReserveHeader is the name of the metadata with which a write may exceed the quota of its prefix by a small reserve. Its
-// value is ignored.
-const ReserveHeader = "kvorum-quota-reserve"

@@ -13,38 +13,17 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
-const (
-	// Header is the gRPC metadata or HTTP header that contains the ID, which is any text.
-	Header = "idempotency-key"
+// Header is the gRPC metadata or HTTP header that contains the ID, which is any text. Package extension declares the headers that
+// accompany it.
+const Header = "idempotency-key"
 
-	// PositionHeader is the gRPC metadata that contains a Position. Servers send it in the trailer of a health check,
-	// and clients send the same value with every attempt of a write.
-	PositionHeader = "kvorum-position"
-
-	// ResultHeader is the gRPC metadata or HTTP header with which a response says that its ID was honored. Its value is
-	// Executed or Repeated.
-	ResultHeader = "kvorum-idempotency"
-
-	// RepetitionHeader marks a call that may follow an attempt whose response was lost. Only a call that would otherwise wait
-	// before it writes needs it.
-	RepetitionHeader = "kvorum-repetition"
-
-	// ConfirmHeader makes a health check wait until a quorum has confirmed the member's leader. Clients send it before a
-	// write that takes no ID. etcd and earlier versions ignore it.
-	ConfirmHeader = "kvorum-confirm"
-
-	// CaughtUpHeader makes a health check fail while the member catches up after a start, a freeze or a partition. At other
-	// times it needs no quorum. etcd and earlier versions ignore it.
-	CaughtUpHeader = "kvorum-caught-up"
-)
-
-// The values of ResultHeader.
+// The values of extension.ResultHeader.
 const (
 	Executed = "executed" // this attempt was the first to be applied
 	Repeated = "repeated" // this attempt has received the outcome of an earlier one
 )
 
-// generatedPrefix marks the IDs of automatic retries. Nothing reads their ResultHeader, so members omit it.
+// generatedPrefix marks the IDs of automatic retries. Nothing reads their extension.ResultHeader, so members omit it.
 const generatedPrefix = "kvorum:"
 
 // New returns the ID for a write whose caller has not chosen one.
@@ -58,7 +37,7 @@ func OfPart(id string, index int) string {
 	return id + "#" + strconv.Itoa(index)
 }
 
-// Chosen reports whether an application has chosen an ID, and so expects a ResultHeader.
+// Chosen reports whether an application has chosen an ID, and so expects extension.ResultHeader.
 func Chosen(id string) bool { return id != "" && !strings.HasPrefix(id, generatedPrefix) }
 
 // FromHTTP returns the ID in an HTTP header as gRPC metadata, which permits only printable ASCII.
@@ -84,7 +63,7 @@ type Position struct {
 	Offset  uint64
 }
 
-// String returns the value of PositionHeader.
+// String returns the value of extension.PositionHeader.
 func (p Position) String() string {
 	return strconv.FormatUint(p.History, 16) + "-" + strconv.FormatUint(p.Offset, 16)
 }

@@ -35,7 +35,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // Headers by which a member authorizes a stream.
@@ -53,7 +53,7 @@ const (
 // other.
 func identity(ctx context.Context) (id string, headers metadata.MD) {
 	headers = metadata.MD{}
-	for _, name := range []string{tokenHeader, authorizationHeader, leaderHeader, versionHeader, heartbeatpb.Header} {
+	for _, name := range []string{tokenHeader, authorizationHeader, leaderHeader, versionHeader, extension.HeartbeatHeader} {
 		if values := metadata.ValueFromIncomingContext(ctx, name); len(values) > 0 {
 			headers[name] = slices.Clone(values)
 		}
@@ -62,8 +62,8 @@ func identity(ctx context.Context) (id string, headers metadata.MD) {
 		return rand.Text(), headers
 	}
 	id = strings.Join(headers[leaderHeader], "\x00")
-	if len(headers[heartbeatpb.Header]) > 0 { // other clients must receive only the notifications that they request
-		id += "\x00" + heartbeatpb.Header
+	if len(headers[extension.HeartbeatHeader]) > 0 { // other clients must receive only the notifications that they request
+		id += "\x00" + extension.HeartbeatHeader
 	}
 	return id, headers
 }

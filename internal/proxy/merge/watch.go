@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/wire"
@@ -336,7 +337,7 @@ func (w *Watches) receive(ctx context.Context, stream watchStream, s *clientStre
 		if err != nil {
 			return err
 		}
-		if r := heartbeatpb.Of(q).GetRequest(); r != nil && len(s.group.headers[heartbeatpb.Header]) > 0 {
+		if r := heartbeatpb.Of(q).GetRequest(); r != nil && len(s.group.headers[extension.HeartbeatHeader]) > 0 {
 			w.heartbeatReceived(s, r)
 		}
 		switch q := q.RequestUnion.(type) {

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 const (
@@ -81,7 +81,7 @@ func (c *checkReads) send(ctx context.Context, conn grpc.ClientConnInterface, e 
 		ctx, cancel := context.WithTimeout(shared, checkTimeoutMax)
 		defer cancel()
 		// The member must not seem unhealthy because the calls of clients fill the connection.
-		ctx = metadata.AppendToOutgoingContext(failover.Pin(ctx, e), rpc.Urgent, "true")
+		ctx = metadata.AppendToOutgoingContext(failover.Pin(ctx, e), extension.UrgentHeader, "true")
 		began := time.Now()
 		r, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
 		if err == nil || needsLogin(err) {

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -20,7 +20,7 @@ func (f *fake) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, erro
 	switch {
 	case uint64(r.Key[0]) == f.id:
 		return &pb.PutResponse{}, nil
-	case len(r.Value) == 0 && metadata.ValueFromIncomingContext(ctx, rpc.HandBack)[0] == "true":
+	case len(r.Value) == 0 && metadata.ValueFromIncomingContext(ctx, extension.HandBackHeader)[0] == "true":
 		return nil, status.Error(codes.Unavailable, fault.HandedBack.Text)
 	}
 	return nil, status.Error(codes.Unavailable, fault.Timeout.Text)

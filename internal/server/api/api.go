@@ -45,6 +45,7 @@ import (
 	"github.com/kvorum/kvorum/internal/system/certificate"
 	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/system/simhook"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/internal/transport/web"
 )
 
@@ -305,6 +306,9 @@ func (a *API) MessageBytesMax() int { return int(a.gate.Requests().MaxRequestByt
 func (a *API) Register(s v3.Registrar) { v3.Register(a.services(), a.gate, a.calls, a.backend, s) }
 
 func (a *API) services() v3.Options {
+	queues := queue.Service{
+		Module: a.modules.Queues, Identify: router.Identifier(&a.inside), Header: rpc.Header, UrgentFailed: a.calls.RenewalFailed,
+	}
 	return v3.Options{
 		ResponseBytesMax: simhook.Apply(simhook.WatchPiece, a.MessageBytesMax()),
 		LeaseSecondsMin:  a.options.LeaseSecondsMin,
@@ -313,7 +317,7 @@ func (a *API) services() v3.Options {
 		Version:          ServerVersion,
 		ClusterVersion:   ClusterVersion,
 		Logins:           a.logins,
-		Queues:           queue.Service{Module: a.modules.Queues, Identify: router.Identifier(&a.inside), UrgentFailed: a.calls.RenewalFailed},
+		Queues:           queues,
 		Follower:         a.options.Follower,
 		Connections:      a.options.Connections,
 		Metrics:          a.options.Metrics,

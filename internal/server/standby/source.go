@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/backup/etcdfile"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/transport/grpcdial"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // source is a connection to the followed cluster. Its methods end after requestTimeout, except
@@ -51,7 +51,7 @@ func (f *Follower) connect(ctx context.Context, c clientv3.Config) (*source, err
 // requestHandBack announces that the client has other endpoints. Otherwise a member of the source that is cut off may hold a call
 // for most of requestTimeout, in case it is the only one. etcd ignores the header.
 func requestHandBack(ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
-	return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "true"), method, in, out, conn, o...)
+	return invoke(metadata.AppendToOutgoingContext(ctx, extension.HandBackHeader, "true"), method, in, out, conn, o...)
 }
 
 func (s *source) close() { s.client.Close() }

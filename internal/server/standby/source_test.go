@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/kvorumtest"
@@ -21,7 +22,7 @@ func TestSource_RequestsHandBack(t *testing.T) {
 	t.Parallel()
 	// The source refuses each call with an error that quotes the header, and the follower shows that error in its status.
 	source := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
-		return grpcstatus.Errorf(codes.FailedPrecondition, "header %q", rpc.LastHeader(s.Context(), rpc.HandBack))
+		return grpcstatus.Errorf(codes.FailedPrecondition, "header %q", rpc.LastHeader(s.Context(), extension.HandBackHeader))
 	}))
 	t.Cleanup(source.Stop)
 	var endpoints []string

@@ -16,11 +16,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
-
-const header = "kvorum-response-memory"
 
 // Limit is the memory that a client has for one response, in bytes.
 type Limit int64
@@ -28,9 +26,8 @@ type Limit int64
 // None is the limit of a client that states none.
 const None Limit = math.MaxInt64
 
-// Of returns the limit of the client of an incoming call.
-func Of(ctx context.Context) Limit {
-	text, _ := rpc.Header(ctx, header)
+// Parse returns the limit in a value of extension.ResponseMemoryHeader, or None if the value is empty or invalid.
+func Parse(text string) Limit {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
 		return Limit(n)
 	}
@@ -53,12 +50,10 @@ func (l Limit) MessageBytes() int {
 
 // Set adds the limit to the headers of a call, unless they have a lower one.
 func (l Limit) Set(headers metadata.MD) {
-	for _, text := range headers[header] {
-		if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
-			l = min(l, Limit(n))
-		}
+	for _, text := range headers[extension.ResponseMemoryHeader] {
+		l = min(l, Parse(text))
 	}
-	headers.Set(header, strconv.FormatInt(int64(l), 10))
+	headers.Set(extension.ResponseMemoryHeader, strconv.FormatInt(int64(l), 10))
 }
 
 // tooLargeText is in gRPC's errors for a message above the limit of its sender or receiver. They have no type.

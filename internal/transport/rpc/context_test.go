@@ -5,17 +5,19 @@ import (
 	"testing"
 
 	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 func TestLastHeader_CopiesNothingForACallWithARequestID(t *testing.T) {
-	md := metadata.Pairs(HandBack, "true", HandBack, "false")
+	md := metadata.Pairs(extension.HandBackHeader, "true", extension.HandBackHeader, "false")
 	call := &stream{head: &head{md: md}, requestID: "id"}
 	for _, ctx := range []context.Context{call, metadata.NewIncomingContext(t.Context(), md)} {
-		if last, absent := LastHeader(ctx, HandBack), LastHeader(ctx, Urgent); last != "false" || absent != "" {
+		if last, absent := LastHeader(ctx, extension.HandBackHeader), LastHeader(ctx, extension.UrgentHeader); last != "false" || absent != "" {
 			t.Errorf("%T: the last value is %q, and that of a missing field is %q", ctx, last, absent)
 		}
 	}
-	if n := testing.AllocsPerRun(10, func() { LastHeader(call, HandBack) }); n > 0 {
+	if n := testing.AllocsPerRun(10, func() { LastHeader(call, extension.HandBackHeader) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -127,7 +128,7 @@ func (d *directConn) headOf(ctx context.Context) (_ *head, requestID string) {
 	}
 	h := d.head.Load()
 	if h == nil || !maps.EqualFunc(h.md, md, slices.Equal) { // Caller caches its result for each head
-		h = &head{md: metadata.Join(md), bytes: bytes, urgent: md[Urgent] != nil}
+		h = &head{md: metadata.Join(md), bytes: bytes, urgent: md[extension.UrgentHeader] != nil}
 		d.head.Store(h)
 	}
 	return h, requestID

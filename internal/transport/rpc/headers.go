@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -141,7 +142,7 @@ type head struct {
 
 	malformed bool // the fields violate HTTP/2
 	http      bool // the request is not gRPC
-	urgent    bool // the request has the Urgent header
+	urgent    bool // the request has extension.UrgentHeader
 	anyOrder  bool // it also holds for another order of its regular fields
 	refused   *refusal
 }
@@ -294,7 +295,7 @@ func readHead(fields []hpack.HeaderField) *head {
 		h.md[":authority"] = hosts
 	}
 	delete(h.md, "host")
-	h.urgent = len(h.md[Urgent]) > 0
+	h.urgent = len(h.md[extension.UrgentHeader]) > 0
 	h.anyOrder = !h.malformed && h.refused == nil && len(fields) <= anyOrderMax && hasDistinctNames(fields)
 
 	if h.encoding != "" && h.encoding != encoding.Identity {

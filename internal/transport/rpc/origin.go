@@ -21,14 +21,6 @@ const (
 	ForwardedCertificate = "forwarded-certificate-bin" // the common name, empty without a verified certificate
 )
 
-// Urgent is a header field that makes a call count like one of Options.UrgentMethods. Its value is ignored. A client
-// gains no more by it than by a second connection.
-const Urgent = "kvorum-urgent"
-
-// HandBack is a header field by which a client says whether it retries a call on another member if this one does not
-// execute it: "true" or "false". Only the last value is used.
-const HandBack = "kvorum-hand-back"
-
 // FromPipe reports whether the client of a call is behind a Pipe.
 func FromPipe(ctx context.Context) bool {
 	from, ok := peer.FromContext(ctx)

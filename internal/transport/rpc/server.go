@@ -56,7 +56,7 @@ type Options struct {
 	// Limit for the requests and responses of all connections together; default 1 GiB.
 	HeldBytesMax int
 	// UrgentMethods are the paths of methods with small messages whose calls count towards these limits as if they
-	// had a connection of their own, so that other calls cannot crowd them out. See also the header field Urgent.
+	// had a connection of their own, so that other calls cannot crowd them out. See also extension.UrgentHeader.
 	UrgentMethods []string
 
 	Metrics *metric.Registry // default: not exported

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -108,7 +109,7 @@ func (w *headerWriter) append(b []byte, m Method) []byte {
 		b = w.field(b, fieldToken, 0, "token", w.token)
 	}
 	if w.position != "" {
-		b = appendRandomID(w.field(b, fieldPosition, 0, requestid.PositionHeader, w.position))
+		b = appendRandomID(w.field(b, fieldPosition, 0, extension.PositionHeader, w.position))
 	}
 	return w.field(b, fieldUserAgent, staticUserAgent, "", "kvorum-bench")
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/protocol/commandpb"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -155,7 +155,7 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		s.WarnWithoutQuorum(ctx)
 		// Without the time in them, two snapshots of one state are equal, and restore to the same cluster ID.
-		ctx = metadata.AppendToOutgoingContext(ctx, commandpb.ReproducibleHeader, "true")
+		ctx = metadata.AppendToOutgoingContext(ctx, extension.ReproducibleHeader, "true")
 		stream, err := pb.NewMaintenanceClient(s.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err

@@ -16,9 +16,9 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/tenure"
 	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // send makes a request by gRPC, or by HTTP where that service is missing.
@@ -45,7 +45,7 @@ func sendLongPoll(ctx context.Context, conn *cluster.Conn, byGRPC, byHTTP func()
 // urgent returns a context whose gRPC calls a server admits even if the program's large writes have used up the memory of their
 // connection. Otherwise those could delay a renewal until its claim has expired.
 func urgent(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
+	return metadata.AppendToOutgoingContext(ctx, extension.UrgentHeader, "true")
 }
 
 // A takeID identifies the attempts of one take, so that a claim whose response is lost is delivered to the next attempt.
@@ -65,7 +65,7 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, requestid.Header, id.text), timeout)
 		defer cancel()
 		if id.isRepetition {
-			ctx = metadata.AppendToOutgoingContext(ctx, requestid.RepetitionHeader, "1")
+			ctx = metadata.AppendToOutgoingContext(ctx, extension.RepetitionHeader, "1")
 		}
 		sent := time.Now()
 		r, err := queuepb.NewQueuesClient(w.Conn.Store.Conn).Take(ctx, &queuepb.TakeRequest{
@@ -80,7 +80,7 @@ func (w *Worker) take(ctx context.Context, id *takeID, wait time.Duration) (j *J
 		header := http.Header{}
 		header.Set(requestid.Header, id.text)
 		if id.isRepetition {
-			header.Set(requestid.RepetitionHeader, "1")
+			header.Set(extension.RepetitionHeader, "1")
 		}
 		r, err := w.Conn.API.Do(ctx, apiclient.Request{
 			Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: timeout,

@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/feature/queue"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -52,7 +53,7 @@ func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.
 		header := http.Header{}
 		header.Set(requestid.Header, id)
 		if position := conn.Position(ctx); position.History != 0 {
-			header.Set(requestid.PositionHeader, position.String())
+			header.Set(extension.PositionHeader, position.String())
 		}
 		o.Added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
 			Method: http.MethodPost, Path: "queues/" + name, Query: queue.FormatPut(job), Body: job.Body,

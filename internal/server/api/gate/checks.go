@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
@@ -254,7 +254,7 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 		return errMustWait
 	}
 	check := (*state.View).CheckQuota
-	_, byWorker := rpc.Header(ctx, keyspace.ReserveHeader)
+	_, byWorker := rpc.Header(ctx, extension.ReserveHeader)
 	byWorker = byWorker || w.command.Kind == queueplan.ClaimKind
 	if byWorker {
 		check = (*state.View).CheckQuotaWithReserve

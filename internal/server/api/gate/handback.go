@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/protocol/electionpb"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/lockpb"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
@@ -88,8 +88,8 @@ func (h *HandBack) CaughtUp(ctx context.Context) bool {
 
 // retries reports whether the client of a call repeats it at another member if it is handed back.
 func retries(ctx context.Context) bool {
-	if _, ok := rpc.Header(ctx, rpc.HandBack); ok {
-		return rpc.LastHeader(ctx, rpc.HandBack) == "true"
+	if _, ok := rpc.Header(ctx, extension.HandBackHeader); ok {
+		return rpc.LastHeader(ctx, extension.HandBackHeader) == "true"
 	}
 	_, ok := rpc.Header(ctx, "client-api-version") // only etcd's Go client sends it
 	return ok
@@ -97,12 +97,12 @@ func retries(ctx context.Context) bool {
 
 // MovesOn reports whether the client of a renewal is known to turn to another member after an early error. That holds for etcd's
 // Go client, for kvorum's clients and proxy, and for /api/v1. Others may take the error as final, although they would leave a
-// silent member. The JSON gateway sends rpc.HandBack for them.
+// silent member. The JSON gateway sends extension.HandBackHeader for them.
 func MovesOn(ctx context.Context) bool {
 	if rpc.FromPipe(ctx) {
-		return rpc.LastHeader(ctx, rpc.HandBack) != "false"
+		return rpc.LastHeader(ctx, extension.HandBackHeader) != "false"
 	}
-	_, hasPool := rpc.Header(ctx, failover.PoolHeader)
+	_, hasPool := rpc.Header(ctx, extension.FailoverHeader)
 	return hasPool || retries(ctx)
 }
 
@@ -156,7 +156,7 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 		return fault.HandedBack
 	}
 	o, call := h.currentOutage(), identify(ctx, m.name, request)
-	_, announced := rpc.Header(ctx, rpc.HandBack)
+	_, announced := rpc.Header(ctx, extension.HandBackHeader)
 	a := attempt{
 		left: timeLeft(ctx), outage: time.Since(o.began), fate: o.fateOf(call), reads: reads, announced: announced,
 		leaderless: s.CutOff && !s.Stale, starting: !h.joined.Load(),
@@ -189,7 +189,7 @@ func (h *HandBack) ServeOrDivert(ctx context.Context, linear bool) error {
 		}
 		return !h.joined.Load()
 	}
-	if _, announced := rpc.Header(ctx, rpc.HandBack); announced || !h.mayHandBack(ctx) || !unready() {
+	if _, announced := rpc.Header(ctx, extension.HandBackHeader); announced || !h.mayHandBack(ctx) || !unready() {
 		return nil
 	}
 	a := attempt{left: timeLeft(ctx), reads: true, stream: true}

@@ -7,10 +7,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // removedMember is a member that the cluster has removed.
@@ -21,7 +21,7 @@ func (removedMember) Status() memberinfo.Status { return memberinfo.Status{Remov
 // A client takes a hand-back as proof that its call had no effect.
 func TestIfRemoved_HandsBackNoCallThatMayHaveWritten(t *testing.T) {
 	h := &HandBack{backend: removedMember{}}
-	ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpc.HandBack, "true", "hasleader", "true"))
+	ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs(extension.HandBackHeader, "true", "hasleader", "true"))
 	for _, c := range []struct {
 		method  string
 		request any

@@ -7,8 +7,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/transport/responselimit"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // Memory admits the requests that need memory in proportion to the stored data: transactions and deletions that return
@@ -42,6 +44,15 @@ const (
 	scanPasses  = 4
 )
 
+// ResponseLimit returns the memory that the client of a call has for one response.
+func ResponseLimit(ctx context.Context) responselimit.Limit {
+	text, ok := rpc.Header(ctx, extension.ResponseMemoryHeader)
+	if !ok {
+		return responselimit.None
+	}
+	return responselimit.Parse(text)
+}
+
 // memoryOf returns the memory that a request needs in view, or an error if its work is too much, or if
 // its response exceeds limit.
 func (m *Memory) memoryOf(view *state.View, request any, limit responselimit.Limit) (int64, error) {
@@ -72,7 +83,7 @@ func (m *Memory) reserve(ctx context.Context, bytes int64) (done func(), err err
 // Reserve waits for the memory that a request needs if its response is built as a whole. The caller
 // calls done after that.
 func (m *Memory) Reserve(ctx context.Context, view *state.View, request any) (done func(), err error) {
-	bytes, err := m.memoryOf(view, request, responselimit.Of(ctx))
+	bytes, err := m.memoryOf(view, request, ResponseLimit(ctx))
 	if err != nil {
 		return nil, err
 	}

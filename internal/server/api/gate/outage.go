@@ -22,7 +22,7 @@ type attempt struct {
 
 	reads     bool
 	stream    bool // clients reopen streams indefinitely, and leases expire while a stream is held
-	announced bool // the client has sent rpc.HandBack, so it has other endpoints and enough attempts
+	announced bool // the client has sent extension.HandBackHeader, so it has other endpoints and enough attempts
 
 	leaderless bool // the whole cluster may be unavailable
 	starting   bool // the member has not been in contact with a leader since its start

@@ -142,7 +142,7 @@ func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (
 		l.release, err = l.Reads.memory.Reserve(l.Context, view, r)
 		return err
 	}
-	if limit := responselimit.Of(l.Context); limit != responselimit.None {
+	if limit := ResponseLimit(l.Context); limit != responselimit.None {
 		if _, err := l.Reads.memory.memoryOf(view, r, limit); err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
@@ -101,8 +102,8 @@ func reportHonored(ctx context.Context, repeated bool) {
 }
 
 var (
-	executedHeader = metadata.Pairs(requestid.ResultHeader, requestid.Executed)
-	repeatedHeader = metadata.Pairs(requestid.ResultHeader, requestid.Repeated)
+	executedHeader = metadata.Pairs(extension.ResultHeader, requestid.Executed)
+	repeatedHeader = metadata.Pairs(extension.ResultHeader, requestid.Repeated)
 )
 
 func (r *RequestIDs) sample() *recordsSample {
@@ -125,7 +126,7 @@ func (r *RequestIDs) identify(ctx context.Context, w *Write) error {
 		past = r.sample()
 	}
 	since := requestid.Position{Offset: past.end}
-	text, hasPosition := rpc.Header(ctx, requestid.PositionHeader)
+	text, hasPosition := rpc.Header(ctx, extension.PositionHeader)
 	if hasPosition {
 		if since = requestid.ParsePosition(text); since.History == 0 {
 			return fault.InvalidPosition

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/followpb"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -71,7 +72,7 @@ func (a *Admission) checkSuperseded(ctx context.Context, request any) error {
 		return nil
 	}
 	a.reconnectIfSuperseded(ctx)
-	_, urgent := rpc.Header(ctx, rpc.Urgent)
+	_, urgent := rpc.Header(ctx, extension.UrgentHeader)
 	if r, ok := request.(*pb.RangeRequest); ok && urgent && string(r.Key) == "health" {
 		return state.ErrSuperseded
 	}

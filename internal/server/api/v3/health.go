@@ -10,9 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/protocol/extension"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/api/gate"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -42,18 +40,18 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
 	}
-	_, needsQuorum := rpc.Header(ctx, requestid.ConfirmHeader)
-	_, needsCatchUp := rpc.Header(ctx, requestid.CaughtUpHeader)
+	_, needsQuorum := rpc.Header(ctx, extension.ConfirmHeader)
+	_, needsCatchUp := rpc.Header(ctx, extension.CaughtUpHeader)
 	result := h.status()
 	if (needsQuorum && h.backend.Barrier(ctx) != nil) || (needsCatchUp && !h.handBack.CaughtUp(ctx)) {
 		result = pb.HealthCheckResponse_NOT_SERVING
 	}
 	if position := state.RequestsOf(h.backend.View()).End; position.History != 0 {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(extension.PositionHeader, position.String())) // the call may have ended
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(extension.LineageTrailer, string(state.ReportedLineage(h.backend.View()).Append(nil))))
 	if s := h.backend.Status(); s.Leader == s.Member {
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(failover.LeaderTrailer, "true"))
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(extension.LeaderTrailer, "true"))
 	}
 	h.fleet.Book(time.Now())
 	_ = grpc.SetTrailer(ctx, h.fleet.offer().Trailer())

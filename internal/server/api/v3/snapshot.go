@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/protocol/commandpb"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/server/storage/etcdsnapshot"
 	"github.com/kvorum/kvorum/internal/system/fileio"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -108,7 +108,7 @@ func (s maintenance) sendSnapshot(ctx context.Context, stream grpc.ServerStreami
 		return err
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
-	if len(metadata.ValueFromIncomingContext(ctx, commandpb.ReproducibleHeader)) > 0 {
+	if len(metadata.ValueFromIncomingContext(ctx, extension.ReproducibleHeader)) > 0 {
 		ctx = etcdsnapshot.WithoutTime(ctx)
 	}
 	file, err := etcdsnapshot.NewWriter(ctx, snapshot)

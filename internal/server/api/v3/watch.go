@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
@@ -44,7 +45,7 @@ func (s watches) Watch(client watchStream) error {
 		return gate.StatusOf(s.gate.Auth.AllowNow(client.Context(), func(a state.Access) error { return a.Read(span.Key, span.End) }))
 	})
 	sender := &watchSender{server: s.server, metrics: s.metrics, stream: client}
-	if _, asked := rpc.Header(client.Context(), heartbeatpb.Header); asked {
+	if _, asked := rpc.Header(client.Context(), extension.HeartbeatHeader); asked {
 		defer sender.acceptHeartbeats(stream)()
 	}
 	ctx, cancel := context.WithCancelCause(client.Context())

@@ -6,8 +6,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/wire"
+	"github.com/kvorum/kvorum/internal/server/api/gate"
 	"github.com/kvorum/kvorum/internal/server/storage/watch"
-	"github.com/kvorum/kvorum/internal/transport/responselimit"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
@@ -56,7 +56,7 @@ func (w *watchSender) sendFragments(events iter.Seq2[watch.Event, error]) error 
 // sendWhole sends one response. It reads the events twice, because a message begins with its size.
 func (w *watchSender) sendWhole(events iter.Seq2[watch.Event, error]) error {
 	piece := wire.AppendWatch(nil, &w.response)
-	size, count, limit := len(piece), 0, responselimit.Of(w.stream.Context())
+	size, count, limit := len(piece), 0, gate.ResponseLimit(w.stream.Context())
 	var scratch []byte
 	for e, err := range events {
 		if err != nil {
