@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 )
 
@@ -100,42 +101,42 @@ type application struct {
 
 func TestDecode_ReadsFilesAsTheirFormatsDo(t *testing.T) {
 	for _, tt := range []struct {
-		format folder.Format
+		format fileformat.Format
 		text   string
 		want   application
 		doubt  string
 	}{
-		{folder.YAML, "{enabled: Yes, ratio: -.inf, max: 0x1F, mode: 0640}", application{Enabled: true, Ratio: math.Inf(-1), Max: 31, Mode: 0o640}, ""},
-		{folder.TOML, "max = 1_000\nratio = 1_0.5\nmode = 0o640", application{Max: 1000, Ratio: 10.5, Mode: 0o640}, ""},
-		{folder.JSON, `{"max": null, "limit": null, "mode": 420}`, application{Mode: 0o644}, `"/c/max" is empty`},
-		{folder.YAML, "max: 0640", application{Max: 640}, `"/c/max" has a leading zero`},
-		{folder.JSON, `{"tls": null}`, application{TLS: &database{}}, `"/c/tls" is empty`},
-		{folder.YAML, "listen_address: x", application{}, `"/c/listen_address" matches no field`},
-		{folder.Properties, "tls.crt=x", application{}, `"/c/tls.crt" matches no field`},
+		{fileformat.YAML, "{enabled: Yes, ratio: -.inf, max: 0x1F, mode: 0640}", application{Enabled: true, Ratio: math.Inf(-1), Max: 31, Mode: 0o640}, ""},
+		{fileformat.TOML, "max = 1_000\nratio = 1_0.5\nmode = 0o640", application{Max: 1000, Ratio: 10.5, Mode: 0o640}, ""},
+		{fileformat.JSON, `{"max": null, "limit": null, "mode": 420}`, application{Mode: 0o644}, `"/c/max" is empty`},
+		{fileformat.YAML, "max: 0640", application{Max: 640}, `"/c/max" has a leading zero`},
+		{fileformat.JSON, `{"tls": null}`, application{TLS: &database{}}, `"/c/tls" is empty`},
+		{fileformat.YAML, "listen_address: x", application{}, `"/c/listen_address" matches no field`},
+		{fileformat.Properties, "tls.crt=x", application{}, `"/c/tls.crt" matches no field`},
 		{
-			folder.Properties, "server.db.port=1\nusers.ann.host=a\nhosts.0.port=2\nlabels.a.b=c\ntls.host=t",
+			fileformat.Properties, "server.db.port=1\nusers.ann.host=a\nhosts.0.port=2\nlabels.a.b=c\ntls.host=t",
 			application{
 				Server: struct{ DB database }{database{Port: 1}}, Users: map[string]database{"ann": {Host: "a"}},
 				Hosts: []database{{Port: 2}}, Labels: map[string]string{"a.b": "c"}, TLS: &database{Host: "t"},
 			}, "",
 		},
-		{folder.Properties, "hosts.allow=x\nlabels.json={}\nusers.old.conf=x\nserver.db=x", application{}, `"/c/hosts.allow" is ignored`},
-		{folder.Properties, "subnets.txt=x\ntls.crt=x\nTLS.key=x\nlabels.env=A=1", application{}, `"/c/labels.env" has the name of a file`},
+		{fileformat.Properties, "hosts.allow=x\nlabels.json={}\nusers.old.conf=x\nserver.db=x", application{}, `"/c/hosts.allow" is ignored`},
+		{fileformat.Properties, "subnets.txt=x\ntls.crt=x\nTLS.key=x\nlabels.env=A=1", application{}, `"/c/labels.env" has the name of a file`},
 		{
-			folder.Properties, "hosts.0.port=2\nhosts.allow=x\nlabels.env=prod\nlabels.YML=x",
+			fileformat.Properties, "hosts.0.port=2\nhosts.allow=x\nlabels.env=prod\nlabels.YML=x",
 			application{Hosts: []database{{Port: 2}}, Labels: map[string]string{"env": "prod"}}, `"/c/labels.YML" is ignored`,
 		},
-		{folder.YAML, "labels: {app.json: x}", application{Labels: map[string]string{"app.json": "x"}}, ""},
-		{folder.YAML, "users: {a.example: {port: 1}}", application{Users: map[string]database{"a.example": {Port: 1}}}, ""},
-		{folder.YAML, "labels: {app: a, app/name: b, /x: c}", application{Labels: map[string]string{"app": "a", "app/name": "b", "/x": "c"}}, ""},
+		{fileformat.YAML, "labels: {app.json: x}", application{Labels: map[string]string{"app.json": "x"}}, ""},
+		{fileformat.YAML, "users: {a.example: {port: 1}}", application{Users: map[string]database{"a.example": {Port: 1}}}, ""},
+		{fileformat.YAML, "labels: {app: a, app/name: b, /x: c}", application{Labels: map[string]string{"app": "a", "app/name": "b", "/x": "c"}}, ""},
 		{
-			folder.YAML, "routes: {/: {auth: no}, /admin: {auth: on}, /admin/x: {auth: on}, /auth: {auth: on}, /open: {}}",
+			fileformat.YAML, "routes: {/: {auth: no}, /admin: {auth: on}, /admin/x: {auth: on}, /auth: {auth: on}, /open: {}}",
 			application{Routes: map[string]route{"/": {}, "/admin": {true}, "/admin/x": {true}, "/auth": {true}, "/open": {}}}, "",
 		},
-		{folder.YAML, "routes: {api/v1: {auth: on}}", application{Routes: map[string]route{"api": {}}}, `"/c/routes/api/v1/auth" matches no field`},
-		{folder.YAML, "paths: {/a: {get: on}}", application{Paths: map[string]map[string]bool{"": {"a/get": true}}}, "below an empty name"},
+		{fileformat.YAML, "routes: {api/v1: {auth: on}}", application{Routes: map[string]route{"api": {}}}, `"/c/routes/api/v1/auth" matches no field`},
+		{fileformat.YAML, "paths: {/a: {get: on}}", application{Paths: map[string]map[string]bool{"": {"a/get": true}}}, "below an empty name"},
 		{
-			folder.YAML, "{subnets: {0.0.0.0/0: [a]}, groups: {10.0.0.0/8: [b]}, qos/limit: {auth: on}}",
+			fileformat.YAML, "{subnets: {0.0.0.0/0: [a]}, groups: {10.0.0.0/8: [b]}, qos/limit: {auth: on}}",
 			application{
 				Subnets: map[netip.Prefix][]string{netip.MustParsePrefix("0.0.0.0/0"): {"a"}},
 				Groups:  map[string][]string{"10.0.0.0/8": {"b"}}, Limiter: route{true},

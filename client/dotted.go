@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/feature/release/folder"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // A name with a dot is either a setting of a properties file, as server.port is, or a file for another program, as hosts.allow
@@ -118,8 +118,8 @@ var otherExtensions = []string{".cfg", ".conf", ".hcl", ".xml"}
 
 // isFile reports whether a key has the extension of a configuration file.
 func (k *storedKey) isFile() bool {
-	format, known := folder.InputFormatOf(k.path)
-	if format == folder.Env { // labels.env is as likely to be the entry env
+	format, known := fileformat.OfInput(k.path)
+	if format == fileformat.Env { // labels.env is as likely to be the entry env
 		return strings.ContainsAny(strings.TrimSpace(k.value), "=#\n")
 	}
 	return known || slices.Contains(otherExtensions, strings.ToLower(path.Ext(k.path)))

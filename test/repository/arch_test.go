@@ -293,11 +293,14 @@ func TestMember_KnowsNoClients(t *testing.T) {
 	}
 }
 
+// TestClient_LinksNoServer also keeps the parsers of documents out of the programs that use the client.
 func TestClient_LinksNoServer(t *testing.T) {
 	all := packages(t)
 	client := all[slices.IndexFunc(all, func(p pkg) bool { return p.name() == "client" })]
 	heavy := strings.Fields("github.com/cockroachdb/... go.etcd.io/raft/... github.com/aws/... github.com/spf13/... " +
-		"internal/server... internal/proxy... internal/frontend... internal/backup... internal/config")
+		"go.yaml.in/... github.com/pelletier/... golang.org/x/text/encoding/htmlindex " +
+		"internal/server... internal/proxy... internal/frontend... internal/backup... internal/config " +
+		"internal/transport/rpc internal/transport/web internal/transport/listen internal/feature/release/publisher internal/feature/release/poll")
 	for _, linked := range client.Deps {
 		if matchesAny(heavy, nameOf(linked)) {
 			t.Errorf("package client links %s", linked)

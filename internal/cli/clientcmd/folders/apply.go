@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/feature/release/publisher"
@@ -51,7 +52,7 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 		Long: `Compare the keys of a folder with a document or a directory of files, show
 the difference, and write it: at one revision, unless it exceeds the limits of a transaction.
 
-A document is ` + folder.Readable.Titles("or") + `, or the output of "consul kv export" or
+A document is ` + fileformat.Documents.Titles("or") + `, or the output of "consul kv export" or
 "etcdctl get -w json". A list becomes the keys name/0, name/1 and so on, and is replaced as a whole.
 
 On a terminal, the command asks before it writes. Keys that the document does not have stay,

@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/feature/lock"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/system/shell"
@@ -28,24 +29,24 @@ var formatUsage = folder.Writable.WithDirectory().String() + " (default: by the 
 const DotfilesUsage = "in a directory, write a key such as .env under that name, instead of %2Eenv"
 
 // formatFor returns the format of a document or directory.
-func formatFor(a *cli.App, path, given string) (folder.Format, error) {
+func formatFor(a *cli.App, path, given string) (fileformat.Format, error) {
 	switch format, known := folder.FormatOf(path); {
 	case given != "":
-		if f := folder.Format(given); folder.Writable.WithDirectory().Has(f) {
-			if f == folder.Directory && path == "-" {
+		if f := fileformat.Format(given); folder.Writable.WithDirectory().Has(f) {
+			if f == fileformat.Directory && path == "-" {
 				return "", exit.BadArgsf("--format dir needs the name of a directory")
 			}
 			return f, nil
 		}
 		return "", exit.BadArgsf("unknown format %q: must be %s", given, formatUsage)
 	case path == "-" && a.WriteOut == printer.FormatJSON:
-		return folder.JSON, nil
+		return fileformat.JSON, nil
 	case path == "-":
-		return folder.YAML, nil
+		return fileformat.YAML, nil
 	case known && !isDirectory(path):
 		return format, nil
 	}
-	return folder.Directory, nil
+	return fileformat.Directory, nil
 }
 
 func isDirectory(path string) bool {
@@ -93,8 +94,8 @@ to one folder.`,
 				if err != nil {
 					return err
 				}
-				_, looksLikeDocument := folder.InputFormatOf(target)
-				if looksLikeDocument && form == folder.Directory && format == "" && !isDirectory(target) {
+				_, looksLikeDocument := fileformat.OfInput(target)
+				if looksLikeDocument && form == fileformat.Directory && format == "" && !isDirectory(target) {
 					warnf(cmd, "%s becomes a directory: export writes only %s documents.", target, folder.Writable.Extensions("and"))
 				}
 				source := readFolder(a, cmd, s.Client, prefix, revision)
@@ -156,7 +157,7 @@ type exporter struct {
 func (e *exporter) omits(k plan.Key, prefix string) bool {
 	// A lock adds a record of its client, which is not the user's data. It must not fail an export under that lock.
 	isLockRecord := strings.HasPrefix(k.Name, lock.ClientPrefix) && !strings.HasPrefix(prefix, lock.ClientPrefix)
-	holdsLeases := e.form.Format != folder.Env && !e.form.Nested
+	holdsLeases := e.form.Format != fileformat.Env && !e.form.Nested
 	skipsLease := e.skipLeases || (isLockRecord && !holdsLeases)
 	return (k.Expires && e.skipTTL) || (k.Lease != 0 && skipsLease)
 }
@@ -171,7 +172,7 @@ func (e *exporter) read(ctx context.Context, r *reader, revision int64, h *heap)
 		h.compact()
 	}
 	add := func(name string, entry folder.Entry) { e.files.Keys[name] = entry }
-	if e.form.Format != folder.Directory {
+	if e.form.Format != fileformat.Directory {
 		add = e.list.Add
 		e.list.Grow(int(r.count))
 	}
@@ -217,7 +218,7 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Exported %s as of revision %d to %s\n", printer.Plural(e.keys, "key", "keys"), at, target)
 		return nil
 	}
-	if e.form.Format == folder.Directory {
+	if e.form.Format == fileformat.Directory {
 		e.files.Revision, e.files.History = e.list.Revision, e.list.History
 		c, err := folder.WriteWith(folder.WriteOptions{Replacer: replacer(cmd)}, target, e.files, nil)
 		if long := (*folder.LongNames)(nil); errors.As(err, &long) {

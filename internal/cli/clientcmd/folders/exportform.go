@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 )
 
@@ -19,11 +20,11 @@ func (e *exportForm) register(fs *pflag.FlagSet) {
 }
 
 // check rejects flags that do not fit the format.
-func (e exportForm) check(format folder.Format) error {
+func (e exportForm) check(format fileformat.Format) error {
 	switch {
 	case e.nested && !folder.Nestable.Has(format):
 		return exit.BadArgsf("--nested requires the format %s", folder.Nestable)
-	case e.envPrefix != "" && format != folder.Env:
+	case e.envPrefix != "" && format != fileformat.Env:
 		return exit.BadArgsf("--env-prefix requires the format env")
 	}
 	return nil

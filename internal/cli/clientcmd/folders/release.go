@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/release/publisher"
@@ -259,9 +260,9 @@ func releaseShowCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			format := folder.YAML
+			format := fileformat.YAML
 			if a.WriteOut == printer.FormatJSON {
-				format = folder.JSON
+				format = fileformat.JSON
 			}
 			document, err := folder.Encode(folder.Of(values), format, folder.ExportTitle(r.Prefix))
 			if err != nil {

@@ -11,11 +11,12 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
-var sourceFormats = folder.Readable.WithDirectory()
+var sourceFormats = fileformat.Documents.WithDirectory()
 
 // sourceFlags control how apply reads its file or directory.
 type sourceFlags struct {
@@ -40,16 +41,16 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 }
 
 // sourceFormat returns the format of a file or directory that is read.
-func sourceFormat(a *cli.App, source, given string) (folder.Format, error) {
-	switch format, known := folder.InputFormatOf(source); {
+func sourceFormat(a *cli.App, source, given string) (fileformat.Format, error) {
+	switch format, known := fileformat.OfInput(source); {
 	case given == "" && known && !isDirectory(source):
 		return format, nil
-	case given == "" || given == string(folder.Directory):
+	case given == "" || given == string(fileformat.Directory):
 		return formatFor(a, source, given)
-	case !sourceFormats.Has(folder.Format(given)):
+	case !sourceFormats.Has(fileformat.Format(given)):
 		return "", exit.BadArgsf("unknown format %q: must be %s", given, sourceFormats)
 	}
-	return folder.Format(given), nil
+	return fileformat.Format(given), nil
 }
 
 // readSource reads the document or directory that is applied to the folder with a prefix, and prints its warnings.
@@ -64,10 +65,10 @@ func readSource(
 		return d, err
 	}
 	switch {
-	case format != folder.Directory:
+	case format != fileformat.Directory:
 		d, err = readDocument(cmd, source, format, flags)
 	case !isDirectory(source):
-		err = fmt.Errorf("unknown file extension: add --format %s", folder.Readable)
+		err = fmt.Errorf("unknown file extension: add --format %s", fileformat.Documents)
 	case flags.options != folder.Options{}:
 		return d, exit.BadArgsf(
 			"--encoding, --document, --nested and --skip-empty are for documents, and %s is a directory", source)
@@ -77,7 +78,7 @@ func readSource(
 	if exit.IsFailure(err) { // an interrupt
 		return d, err
 	}
-	if format != folder.Directory {
+	if format != fileformat.Directory {
 		err = flags.hider.syntaxError(err)
 	}
 	place := ""
@@ -104,7 +105,7 @@ func readSource(
 }
 
 func readDocument(
-	cmd *cobra.Command, source string, format folder.Format, flags *sourceFlags,
+	cmd *cobra.Command, source string, format fileformat.Format, flags *sourceFlags,
 ) (folder.Document, error) {
 	text, err := tty.UntilInterrupted(cmd, func() ([]byte, error) {
 		if source == "-" {
@@ -119,7 +120,7 @@ func readDocument(
 		flags.heap.compact()
 	}
 	if source == "-" && flags.format == "" {
-		if format == folder.JSON { // -w json selects it, but may be meant only for the output
+		if format == fileformat.JSON { // -w json selects it, but may be meant only for the output
 			if d, err := folder.Parse(text, format, flags.options); err == nil {
 				return d, nil
 			}

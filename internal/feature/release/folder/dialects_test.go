@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -274,19 +275,19 @@ func TestParse_AgreesWithOtherParsersOrReportsTheLine(t *testing.T) {
 	count := testenv.ByTier(0, 600, 10_000)
 	for _, test := range []struct {
 		name    string
-		format  Format
+		format  fileformat.Format
 		grammar grammar
 		peer    peer
 		rename  func(string) string
 	}{
-		{"configparser", INI, iniGrammar, python("ini"), iniName},
-		{"git", INI, iniGrammar, git, iniName},
-		{"dash", Env, envGrammar, shell("dash"), nil},
-		{"bash", Env, envGrammar, shell("bash"), nil},
-		{"java", Properties, propertiesGrammar, java, nil},
-		{"pyyaml", YAML, yamlGrammar, python("yaml"), nil},
-		{"json", JSON, jsonGrammar, python("json"), nil},
-		{"tomllib", TOML, tomlGrammar, python("toml"), nil},
+		{"configparser", fileformat.INI, iniGrammar, python("ini"), iniName},
+		{"git", fileformat.INI, iniGrammar, git, iniName},
+		{"dash", fileformat.Env, envGrammar, shell("dash"), nil},
+		{"bash", fileformat.Env, envGrammar, shell("bash"), nil},
+		{"java", fileformat.Properties, propertiesGrammar, java, nil},
+		{"pyyaml", fileformat.YAML, yamlGrammar, python("yaml"), nil},
+		{"json", fileformat.JSON, jsonGrammar, python("json"), nil},
+		{"tomllib", fileformat.TOML, tomlGrammar, python("toml"), nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			texts := test.grammar.files(count)
@@ -321,11 +322,11 @@ func TestEncodeNested_ParsesAsTheAppliedDocumentOrWarns(t *testing.T) {
 	testenv.Full(t)
 	var pairs, warnings []string
 	for seed, text := range yamlGrammar.files(testenv.ByTier(0, 1000, 10_000)) {
-		d, err := Parse([]byte(text), YAML, Options{})
+		d, err := Parse([]byte(text), fileformat.YAML, Options{})
 		if err != nil || len(d.Warnings) > 0 || strings.Contains(text, "g/h") { // a path, which is meant to be nested
 			continue
 		}
-		exported, warned, err := EncodeNested(d.Folder, []Format{YAML, JSON}[seed%2])
+		exported, warned, err := EncodeNested(d.Folder, []fileformat.Format{fileformat.YAML, fileformat.JSON}[seed%2])
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)
 		}
@@ -354,8 +355,8 @@ func TestEncode_ShellsReadVariablesAsStored(t *testing.T) {
 	for i, text := range envGrammar.files(300) {
 		keys[fmt.Sprint("V", i)] = text
 	}
-	text, err := Encode(folderOf(keys), Env, ExportTitle("/"))
-	if d, failed := Parse(text, Env, Options{}); err != nil || failed != nil || len(d.Warnings) > 0 {
+	text, err := Encode(folderOf(keys), fileformat.Env, ExportTitle("/"))
+	if d, failed := Parse(text, fileformat.Env, Options{}); err != nil || failed != nil || len(d.Warnings) > 0 {
 		t.Fatalf("%v, %v, %q", err, failed, d.Warnings)
 	}
 	for _, name := range []string{"dash", "bash"} {

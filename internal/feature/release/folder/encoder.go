@@ -3,12 +3,14 @@ package folder
 import (
 	"bytes"
 	"fmt"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // An Encoder writes a YAML or JSON export in pages, so that the folder need not be held in memory. The export is the
 // concatenation of the results of Page, followed by the result of End.
 type Encoder struct {
-	Format Format
+	Format fileformat.Format
 	Title  string // a comment for the first line
 	Begun  bool   // an earlier page had keys
 }
@@ -22,13 +24,13 @@ func (e *Encoder) Page(f Folder) ([]byte, error) {
 	first := !e.Begun
 	e.Begun = true
 	switch e.Format {
-	case YAML:
+	case fileformat.YAML:
 		if first {
 			out.WriteString(e.yamlHeader(f) + "keys:\n")
 		}
 		err := writeYAMLKeys(&out, f)
 		return out.Bytes(), err
-	case JSON:
+	case fileformat.JSON:
 		if first {
 			out.WriteString(jsonHeader(f) + "\n")
 		} else {
@@ -43,9 +45,9 @@ func (e *Encoder) Page(f Folder) ([]byte, error) {
 // End returns the end of the export. If no page had keys, that is a whole document with the header of f.
 func (e *Encoder) End(f Folder) []byte {
 	switch {
-	case e.Format == JSON && e.Begun:
+	case e.Format == fileformat.JSON && e.Begun:
 		return []byte("\n  }\n}\n")
-	case e.Format == JSON:
+	case e.Format == fileformat.JSON:
 		return []byte(jsonHeader(f) + "}\n}\n")
 	case e.Begun:
 		return nil

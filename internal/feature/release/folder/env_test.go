@@ -7,12 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestEnvExport_WarnsOfReadersThatExpandValues(t *testing.T) {
 	for value, warns := range map[string]bool{"pa$5word": true, "$2b$12$abc": true, "${HOME}": true, "5 $": false, "plain": false} {
-		got := strings.Join(listOf(folderOf(values{"db/password": value})).Warnings(Form{Format: Env}), "\n")
+		got := strings.Join(listOf(folderOf(values{"db/password": value})).Warnings(Form{Format: fileformat.Env}), "\n")
 		if strings.Contains(got, `"db/password" has a $, which Next.js, Vite`) != warns {
 			t.Errorf("%q causes the warnings %q", value, got)
 		}
@@ -25,7 +26,7 @@ func TestEnvExport_IsReadAlikeOrWarns(t *testing.T) {
 	if exec.Command(python, "-c", "import dotenv").Run() != nil {
 		testenv.Missing(t, "python-dotenv is missing; on Debian, install python3-dotenv")
 	}
-	form, all, portable := Form{Format: Env}, map[string][]byte{}, map[string][]byte{}
+	form, all, portable := Form{Format: fileformat.Env}, map[string][]byte{}, map[string][]byte{}
 	add := func(value string) (warns bool) {
 		name := fmt.Sprint("V", len(all))
 		all[name] = []byte(value)
@@ -54,7 +55,7 @@ func TestEnvExport_IsReadAlikeOrWarns(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := read(t, writeFiles(t, []string{string(text)}))[0]
-		own, err := Decode(text, Env)
+		own, err := Decode(text, fileformat.Env)
 		for name, value := range want {
 			if got[name] != string(value) || string(own.Keys[name].Value) != string(value) {
 				t.Fatalf("%s reads %q as %q, and kvorum as %q (%v)", reader, value, got[name], own.Keys[name].Value, err)

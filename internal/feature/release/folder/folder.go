@@ -8,6 +8,8 @@ package folder
 import (
 	"maps"
 	"slices"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // A Folder contains keys, indexed by their names without the prefix.
@@ -36,7 +38,7 @@ func (f Folder) Names() []string {
 }
 
 // Encode returns a folder as a document. title is a comment for its first line.
-func Encode(f Folder, format Format, title string) ([]byte, error) {
+func Encode(f Folder, format fileformat.Format, title string) ([]byte, error) {
 	return Form{Format: format, Title: title}.Encode(f)
 }
 

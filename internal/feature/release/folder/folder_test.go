@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/system/durable"
 )
 
@@ -56,7 +57,7 @@ func random(r *rand.Rand, n int) Folder {
 func TestDocuments_RoundTrip(t *testing.T) {
 	for seed := range uint64(300) {
 		f := random(rand.New(rand.NewPCG(seed, 0)), 20)
-		for _, format := range []Format{YAML, JSON} {
+		for _, format := range []fileformat.Format{fileformat.YAML, fileformat.JSON} {
 			text, err := Encode(f, format, "a title")
 			if err != nil {
 				t.Fatal(err)
@@ -100,11 +101,11 @@ func TestVariables_RoundTrip(t *testing.T) {
 			f.Keys[fmt.Sprint("k", i, text)] = Entry{Value: []byte(text)}
 		}
 	}
-	text, err := Encode(f, Env, "a title")
+	text, err := Encode(f, fileformat.Env, "a title")
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := Decode(text, Env)
+	got, err := Decode(text, fileformat.Env)
 	if diff := cmp.Diff(f, got, cmpopts.EquateEmpty()); err != nil || diff != "" {
 		t.Errorf("%v\n%s\n%s", err, diff, text)
 	}
@@ -113,7 +114,7 @@ func TestVariables_RoundTrip(t *testing.T) {
 		{"a": {Value: []byte{0}}},
 		{"a": {Lease: 1}},
 	} {
-		if text, err := Encode(Folder{Keys: keys}, Env, ""); err == nil {
+		if text, err := Encode(Folder{Keys: keys}, fileformat.Env, ""); err == nil {
 			t.Errorf("%v is written as %s", keys, text)
 		}
 	}
@@ -121,9 +122,9 @@ func TestVariables_RoundTrip(t *testing.T) {
 
 func TestDecode_ByHand(t *testing.T) {
 	want := map[string]string{"colour": "blue", "db/host": "10.0.0.1", "db/port": "0800", "empty": "", "on": "yes"}
-	for format, text := range map[Format]string{
-		YAML: "\ufeffcolour: blue\r\ndb:\r\n  host: 10.0.0.1\r\n  port: 0800\r\nempty:\r\non: yes\r\n",
-		JSON: "{\n\t\"colour\": \"blue\",\n\t\"db\": {\"host\": \"10.0.0.1\", \"port\": \"0800\"}, \"empty\": null, \"on\": \"yes\"}",
+	for format, text := range map[fileformat.Format]string{
+		fileformat.YAML: "\ufeffcolour: blue\r\ndb:\r\n  host: 10.0.0.1\r\n  port: 0800\r\nempty:\r\non: yes\r\n",
+		fileformat.JSON: "{\n\t\"colour\": \"blue\",\n\t\"db\": {\"host\": \"10.0.0.1\", \"port\": \"0800\"}, \"empty\": null, \"on\": \"yes\"}",
 	} {
 		f, err := Decode([]byte(text), format)
 		got := map[string]string{}
@@ -134,7 +135,7 @@ func TestDecode_ByHand(t *testing.T) {
 			t.Errorf("%s: %v\n%s", format, err, diff)
 		}
 	}
-	f, err := Decode([]byte("export A=b # comment\r\nB = 'c d'\n\nC=\"e\\nf\"\n"), Env)
+	f, err := Decode([]byte("export A=b # comment\r\nB = 'c d'\n\nC=\"e\\nf\"\n"), fileformat.Env)
 	if err != nil || string(f.Keys["A"].Value) != "b" || string(f.Keys["B"].Value) != "c d" || string(f.Keys["C"].Value) != "e\nf" {
 		t.Errorf("%+v, %v", f, err)
 	}
@@ -142,28 +143,28 @@ func TestDecode_ByHand(t *testing.T) {
 
 func TestDecode_Errors(t *testing.T) {
 	for _, test := range []struct {
-		format     Format
+		format     fileformat.Format
 		text, want string
 	}{
-		{YAML, "", "empty"},
-		{YAML, "a", "line 1: expected keys"},
-		{YAML, "a: b\n---\nc: d\n", "second document"},
-		{YAML, "a: b\na: c\n", `line 2: "a" is given twice`},
-		{YAML, "a/b: c\na:\n  b: d\n", `line 3: the key "a/b" is given twice`},
-		{YAML, "a:\n\tb: c\n", "line 2 begins with a tab"},
-		{YAML, "keys:\n  a: {valu: b}\n", `line 2: unknown field "valu"`},
-		{YAML, "revision: x\nkeys: {a: b}\n", `line 1: revision "x"`},
-		{JSON, `{"a": "b",`, "ends too early"},
-		{JSON, "{\n\"a\": b}", "line 2: not JSON"},
-		{JSON, "{\"a\": 1,\n\nb: 2}", "line 3: not JSON"},
-		{JSON, `{"a": "b"} x`, "unexpected data"},
-		{JSON, "{}\n\n}", "line 3: unexpected data"},
-		{JSON, `{"a": "b", "a": "c"}`, "twice"},
-		{JSON, strings.Repeat(`{"a":`, 100_000), "too deeply"},
-		{Env, "A=b\nB\n", `line 2: expected NAME=value, got "B"`},
-		{Env, "A=\"b\nc\n", "line 1: the closing quote is missing"},
-		{Env, "A=\"b\nc\"\nA=d\n", `line 3: the key "A" is given twice`},
-		{YAML, "a: \xff", "UTF-8"},
+		{fileformat.YAML, "", "empty"},
+		{fileformat.YAML, "a", "line 1: expected keys"},
+		{fileformat.YAML, "a: b\n---\nc: d\n", "second document"},
+		{fileformat.YAML, "a: b\na: c\n", `line 2: "a" is given twice`},
+		{fileformat.YAML, "a/b: c\na:\n  b: d\n", `line 3: the key "a/b" is given twice`},
+		{fileformat.YAML, "a:\n\tb: c\n", "line 2 begins with a tab"},
+		{fileformat.YAML, "keys:\n  a: {valu: b}\n", `line 2: unknown field "valu"`},
+		{fileformat.YAML, "revision: x\nkeys: {a: b}\n", `line 1: revision "x"`},
+		{fileformat.JSON, `{"a": "b",`, "ends too early"},
+		{fileformat.JSON, "{\n\"a\": b}", "line 2: not JSON"},
+		{fileformat.JSON, "{\"a\": 1,\n\nb: 2}", "line 3: not JSON"},
+		{fileformat.JSON, `{"a": "b"} x`, "unexpected data"},
+		{fileformat.JSON, "{}\n\n}", "line 3: unexpected data"},
+		{fileformat.JSON, `{"a": "b", "a": "c"}`, "twice"},
+		{fileformat.JSON, strings.Repeat(`{"a":`, 100_000), "too deeply"},
+		{fileformat.Env, "A=b\nB\n", `line 2: expected NAME=value, got "B"`},
+		{fileformat.Env, "A=\"b\nc\n", "line 1: the closing quote is missing"},
+		{fileformat.Env, "A=\"b\nc\"\nA=d\n", `line 3: the key "A" is given twice`},
+		{fileformat.YAML, "a: \xff", "UTF-8"},
 	} {
 		if _, err := Decode([]byte(test.text), test.format); err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s %.40q: %v, want %s", test.format, test.text, err, test.want)
@@ -319,14 +320,14 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"a": {"b": [1]}}`), uint8(1))
 	f.Add([]byte("# key: \"a\"\nA=\"b\""), uint8(2))
 	for _, sample := range samples {
-		f.Add([]byte(sample.text), uint8(slices.Index(Readable, sample.format)))
+		f.Add([]byte(sample.text), uint8(slices.Index(fileformat.Documents, sample.format)))
 	}
 	f.Fuzz(func(t *testing.T, text []byte, kind uint8) {
-		first, err := Decode(text, Readable[int(kind)%len(Readable)])
+		first, err := Decode(text, fileformat.Documents[int(kind)%len(fileformat.Documents)])
 		if err != nil {
 			return
 		}
-		for _, format := range []Format{YAML, JSON} {
+		for _, format := range []fileformat.Format{fileformat.YAML, fileformat.JSON} {
 			document, err := Encode(first, format, "")
 			if err != nil {
 				t.Fatal(err)
@@ -340,7 +341,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 // Decode is Parse with the default options, and returns only the keys.
-func Decode(text []byte, format Format) (Folder, error) {
+func Decode(text []byte, format fileformat.Format) (Folder, error) {
 	d, err := Parse(text, format, Options{})
 	return d.Folder, err
 }

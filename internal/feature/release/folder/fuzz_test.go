@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // FuzzDocument checks that a nested or .env export is either rejected or read back unchanged. The words of the input
@@ -19,7 +21,7 @@ func FuzzDocument(f *testing.F) {
 		for all := strings.Split(words, " "); len(all) > 1; all = all[2:] {
 			keys[all[0]] = all[1]
 		}
-		for _, form := range []Form{{Format: YAML, Nested: true}, {Format: JSON, Nested: true}, {Format: Env}} {
+		for _, form := range []Form{{Format: fileformat.YAML, Nested: true}, {Format: fileformat.JSON, Nested: true}, {Format: fileformat.Env}} {
 			text, err := form.Encode(folderOf(keys))
 			if err != nil {
 				continue

@@ -3,12 +3,14 @@ package folder
 import (
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 func TestHistory_IsACommentOfDocumentsAndDirectories(t *testing.T) {
 	id, other := strings.Repeat("ab", 16), strings.Repeat("cd", 16)
 	f := Folder{Revision: 7, History: id, Keys: map[string]Entry{"k": {Value: []byte("x\n# history: " + other + "\n")}}}
-	for _, format := range []Format{YAML, Env} {
+	for _, format := range []fileformat.Format{fileformat.YAML, fileformat.Env} {
 		text, err := Encode(f, format, "title")
 		if err != nil {
 			t.Fatal(err)

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // checkPieces compares the two ways to parse a document, and reports whether it could be parsed in pieces.
@@ -47,7 +49,7 @@ func TestParseYAMLInPieces_EqualsWhole(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 100 {
-		text, _ := Encode(random(r, 10), YAML, "")
+		text, _ := Encode(random(r, 10), fileformat.YAML, "")
 		checkPieces(t, text)
 	}
 }
@@ -65,7 +67,7 @@ func TestEncodeNested_JoinsBatches(t *testing.T) {
 		want[fmt.Sprintf("a/list/0/%d", i)] = "two\nlines\n\n"
 		want[fmt.Sprintf("%s/k%d", strings.Repeat("long", 50), i)] = " x\ny"
 	}
-	for _, format := range []Format{YAML, JSON} {
+	for _, format := range []fileformat.Format{fileformat.YAML, fileformat.JSON} {
 		text, _, err := EncodeNested(folderOf(want), format)
 		if err != nil {
 			t.Fatal(err)
@@ -75,7 +77,7 @@ func TestEncodeNested_JoinsBatches(t *testing.T) {
 			t.Errorf("%s: %v, lists %v\n%.500s", format, err, got.lists, diff)
 		}
 		var indented bytes.Buffer
-		if format == JSON && (json.Indent(&indented, text, "", "  ") != nil || indented.String() != string(text)) {
+		if format == fileformat.JSON && (json.Indent(&indented, text, "", "  ") != nil || indented.String() != string(text)) {
 			t.Errorf("the indentation is irregular: %.500s", cmp.Diff(indented.String(), string(text)))
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"io"
 	"slices"
 	"sort"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // A List holds the keys of a folder in the order of their names. It needs less than half the memory of a Folder, and
@@ -58,7 +60,7 @@ func (l *List) search(from, to, skip int, name string) int {
 
 // Form is the shape of a document.
 type Form struct {
-	Format    Format
+	Format    fileformat.Format
 	Title     string // a comment for the first line
 	Nested    bool   // YAML or JSON: folders are mappings or lists, and there is no revision
 	EnvPrefix string // begins the name of every variable
@@ -74,7 +76,7 @@ func (l *List) Document(form Form) (write func(io.Writer) error, err error) {
 		err = fmt.Errorf("a nested document is %s, not %s", Nestable.Titles("or"), form.Format)
 	case nestable:
 		encode = l.writeFlat
-	case form.Format == Env:
+	case form.Format == fileformat.Env:
 		encode, err = l.writeVariables, l.checkVariables(form.EnvPrefix)
 	default:
 		err = fmt.Errorf("unknown format %q: must be %s", form.Format, Writable.WithDirectory())
@@ -93,7 +95,7 @@ func (l *List) Warnings(form Form) (w Warnings) {
 	switch {
 	case form.Nested:
 		return l.nestedWarnings()
-	case form.Format == Env:
+	case form.Format == fileformat.Env:
 		l.warnOfVariables(form.EnvPrefix, &w)
 	}
 	return w

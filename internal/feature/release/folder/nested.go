@@ -9,11 +9,13 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 )
 
 // EncodeNested returns a folder as a YAML or JSON document in which folders are mappings, or lists if their names are
 // 0, 1, 2 and so on. The document has no revision. It is an error if Parse would not return the same keys for it.
-func EncodeNested(f Folder, format Format) ([]byte, Warnings, error) {
+func EncodeNested(f Folder, format fileformat.Format) ([]byte, Warnings, error) {
 	form := Form{Format: format, Nested: true}
 	text, err := form.Encode(f)
 	if err != nil {
@@ -113,7 +115,7 @@ func (l *List) outline() *node {
 }
 
 func (l *List) writeNested(out *bufio.Writer, form Form) error {
-	if form.Format == YAML {
+	if form.Format == fileformat.YAML {
 		return l.root().writeYAML(out, "")
 	}
 	defer out.WriteByte('\n')

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
@@ -36,7 +37,7 @@ type Document struct {
 var exportTitle = regexp.MustCompile(`\A# kvorum export (\S.*/|/|) ?\r?\n`)
 
 // Parse reads a document. Its time and memory are linear in the size of text.
-func Parse(text []byte, format Format, o Options) (Document, error) {
+func Parse(text []byte, format fileformat.Format, o Options) (Document, error) {
 	var found ambiguities
 	d, err := parse(text, format, o, &found)
 	if err == nil {
@@ -45,7 +46,7 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	return d, err
 }
 
-func parse(data []byte, format Format, o Options, ambiguities *ambiguities) (Document, error) {
+func parse(data []byte, format fileformat.Format, o Options, ambiguities *ambiguities) (Document, error) {
 	d := Document{Folder: Folder{Keys: map[string]Entry{}}}
 	if o.Document != 0 && !multiDocument.Has(format) {
 		return d, fmt.Errorf("only %s files have multiple documents, and the format is %s", multiDocument.Titles("and"), format)
@@ -63,13 +64,13 @@ func parse(data []byte, format Format, o Options, ambiguities *ambiguities) (Doc
 
 	var root *node
 	in := input{text: text, number: o.Document, titled: title != nil, ambiguities: ambiguities}
-	switch spec := format.spec(); {
+	switch spec := specOf(format); {
 	case spec.tree != nil:
 		root, err = spec.tree(in)
 	case spec.flat != nil:
 		err = spec.flat(&d, in)
 	default:
-		err = fmt.Errorf("unknown format %q: must be %s", format, Readable)
+		err = fmt.Errorf("unknown format %q: must be %s", format, fileformat.Documents)
 	}
 	if err != nil {
 		return d, withPasteHint(err, text)
@@ -90,7 +91,7 @@ func parse(data []byte, format Format, o Options, ambiguities *ambiguities) (Doc
 		return d, err
 	case root.isExport(title != nil):
 		// In JSON, which has no title, that is the form of every export without a revision.
-		ambiguities.addIf(format == YAML && title == nil && !root.has("revision"), yamlTakenForExport, root.line)
+		ambiguities.addIf(format == fileformat.YAML && title == nil && !root.has("revision"), yamlTakenForExport, root.line)
 		err = d.readExport(root, ambiguities)
 		return d, err
 	}
@@ -112,11 +113,11 @@ func parse(data []byte, format Format, o Options, ambiguities *ambiguities) (Doc
 var jsonStart = regexp.MustCompile(`^\s*(?:\[\s*)?\{`)
 
 // GuessFormat returns the format of a document that has no name: JSON or YAML.
-func GuessFormat(text []byte) Format {
+func GuessFormat(text []byte) fileformat.Format {
 	if jsonStart.Match(textfile.Decode(text)) {
-		return JSON
+		return fileformat.JSON
 	}
-	return YAML
+	return fileformat.YAML
 }
 
 // Place makes the names of a document relative to the folder with a prefix. strip, if not nil, is the prefix that the

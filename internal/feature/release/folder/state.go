@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/system/durable"
 )
 
@@ -69,7 +70,7 @@ func writeState(r durable.Replacer, root *os.Root, f Folder, files []string, inc
 			}
 		}
 	}
-	text, err := Encode(leased, YAML, "The other files in this directory are a copy of a folder of keys.")
+	text, err := Encode(leased, fileformat.YAML, "The other files in this directory are a copy of a folder of keys.")
 	if err != nil {
 		return err
 	}

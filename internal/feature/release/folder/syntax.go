@@ -8,6 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
@@ -15,21 +16,21 @@ import (
 const SyntaxBytesMax = 1 << 20
 
 // SyntaxOf returns the format that the extension of a key names, if CheckSyntax supports it.
-func SyntaxOf(key string) (Format, bool) {
-	format, _ := InputFormatOf(key)
+func SyntaxOf(key string) (fileformat.Format, bool) {
+	format, _ := fileformat.OfInput(key)
 	return format, Checkable.Has(format)
 }
 
 // CheckSyntax returns the first syntax error in a value that another program will read. Unlike Parse, it accepts
 // whatever the format allows, such as YAML tags and multiple documents, and nothing else, such as comments in JSON.
-func CheckSyntax(value []byte, format Format) error {
+func CheckSyntax(value []byte, format fileformat.Format) error {
 	if len(value) > SyntaxBytesMax || !Checkable.Has(format) {
 		return nil
 	}
 	if utf8.Valid(value) { // a value is stored as it is, so UTF-16 must not pass for UTF-8
 		value = textfile.Decode(value)
 	}
-	return format.spec().check(value)
+	return specOf(format).check(value)
 }
 
 func checkJSON(text []byte) error {

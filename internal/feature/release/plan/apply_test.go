@@ -6,12 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 )
 
 func parseDocument(t *testing.T, text string) folder.Document {
 	t.Helper()
-	doc, err := folder.Parse([]byte(text), folder.YAML, folder.Options{})
+	doc, err := folder.Parse([]byte(text), fileformat.YAML, folder.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

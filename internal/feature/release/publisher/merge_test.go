@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 )
@@ -22,7 +23,7 @@ func withSubfolder(t *testing.T, test func(t *testing.T, f, db fixture)) {
 
 // applyYAML publishes a document.
 func (f fixture) applyYAML(text string, o plan.ApplyOptions) error {
-	doc, err := folder.Parse([]byte(text), folder.YAML, folder.Options{})
+	doc, err := folder.Parse([]byte(text), fileformat.YAML, folder.Options{})
 	must(f.t, err)
 	kvs, revision, err := f.Read(f.t.Context(), f.Prefix)
 	must(f.t, err)

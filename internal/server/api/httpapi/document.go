@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 )
 
@@ -50,7 +51,7 @@ func (b browser) syntax(r *request) (*apiclient.SyntaxResult, error) {
 // document returns the keys of a document, as "kvorum apply" reads it, in the form that "kvorum export"
 // writes. It neither reads nor changes the store.
 func (b browser) document(r *request) (json.RawMessage, error) {
-	asked := apiclient.DocumentRequest{Format: string(folder.YAML)}
+	asked := apiclient.DocumentRequest{Format: string(fileformat.YAML)}
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
@@ -62,9 +63,9 @@ func (b browser) document(r *request) (json.RawMessage, error) {
 		return nil, err
 	}
 	// The response cannot express that a list replaces its stored elements.
-	d, err := folder.Parse([]byte(asked.Text), folder.Format(asked.Format), folder.Options{RejectLists: true})
+	d, err := folder.Parse([]byte(asked.Text), fileformat.Format(asked.Format), folder.Options{RejectLists: true})
 	if err != nil {
 		return nil, invalid("%v", err)
 	}
-	return folder.Encode(d.Folder, folder.JSON, "")
+	return folder.Encode(d.Folder, fileformat.JSON, "")
 }

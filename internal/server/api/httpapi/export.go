@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/server/api/gate"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
@@ -21,7 +22,7 @@ func (b browser) export(r *request) (*apiclient.ExportPage, error) {
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
-	prefix, format := string(asked.Prefix), cmp.Or(folder.Format(asked.Format), folder.YAML)
+	prefix, format := string(asked.Prefix), cmp.Or(fileformat.Format(asked.Format), fileformat.YAML)
 	if !folder.Nestable.Has(format) {
 		return nil, invalid("format must be %s", folder.Nestable)
 	}

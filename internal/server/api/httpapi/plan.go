@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/feature/release/publisher"
@@ -90,9 +91,9 @@ func (p *planner) apply() error {
 	if p.Keys != nil || (prefix == "" && p.Prune) {
 		return invalid("apply takes a prefix, which must not be empty with prune")
 	}
-	format, known := folder.InputFormatOf(p.Name)
+	format, known := fileformat.OfInput(p.Name)
 	if p.Format != "" {
-		format = folder.Format(p.Format)
+		format = fileformat.Format(p.Format)
 	} else if !known {
 		format = folder.GuessFormat(p.Content)
 	}
