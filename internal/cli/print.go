@@ -56,7 +56,7 @@ func (a *App) Print(cmd *cobra.Command, out printer.Output) error {
 			_, err = p.Write(b)
 		}
 	case format == printer.FormatTable && out.Table != nil:
-		err = p.Table(out.Table())
+		p.Table(out.Table())
 	default:
 		return printer.Unsupported(format)
 	}

@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"text/tabwriter"
-
-	"github.com/olekukonko/tablewriter"
-	"github.com/olekukonko/tablewriter/tw"
 )
 
 // A Table returns its header and rows. All layouts escape the cells.
@@ -29,17 +26,6 @@ func Joined(table Table) func(*Printer) {
 			p.Linef("%s", strings.Join(row, ", "))
 		}
 	}
-}
-
-// Table writes a table with borders.
-func (p *Printer) Table(header []string, rows [][]string) error {
-	config := tablewriter.NewConfigBuilder().WithRowAlignment(tw.AlignRight).WithHeaderAutoFormat(tw.Off).Build()
-	table := tablewriter.NewTable(p.Writer, tablewriter.WithConfig(config))
-	table.Header(mapCells(header, strings.ToUpper))
-	if err := table.Bulk(escapeRows(rows)); err != nil {
-		return err
-	}
-	return table.Render()
 }
 
 // Columns writes a table in aligned columns. The header may be nil.

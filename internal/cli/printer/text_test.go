@@ -27,7 +27,8 @@ func TestTables_EscapeCells(t *testing.T) {
 		p.Columns(nil, rows)
 		p.Row("%s %s", rows[0]...)
 		Joined(func() ([]string, [][]string) { return nil, rows })(p)
-		err := p.Table([]string{"x", "y"}, rows)
+		p.Table([]string{"x", "y"}, rows)
+		var err error
 		p.Finish(&err)
 		if err != nil || strings.Count(out.String(), strconv.Quote(cell)) != 8 {
 			t.Errorf("%q: %v\n%s", cell, err, &out)
