@@ -135,7 +135,7 @@ func Follow(ctx context.Context, store kvstore.Store, o Options) error {
 	atQuota := pause.Backoff{Min: time.Second, Max: QuotaDelayMax}
 	for at := new(checkpoint); ; {
 		err := session(ctx, store, o, at)
-		if s := (stop{}); errors.As(err, &s) {
+		if s, ok := errors.AsType[stop](err); ok {
 			return s.error
 		}
 		switch {

@@ -154,8 +154,7 @@ type limited struct{ io.ReadCloser }
 
 func (l limited) Read(p []byte) (int, error) {
 	n, err := l.ReadCloser.Read(p)
-	var over *http.MaxBytesError
-	if errors.As(err, &over) {
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		err = fault.RequestTooLarge
 	}
 	return n, err
@@ -170,9 +169,8 @@ type refusal struct {
 }
 
 func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
-	var direct *runtime.HTTPStatusError
 	code := 0
-	if errors.As(err, &direct) {
+	if direct, ok := errors.AsType[*runtime.HTTPStatusError](err); ok {
 		code, err = direct.HTTPStatus, direct.Err
 	}
 	s := status.Convert(err)

@@ -160,7 +160,7 @@ func (j *joiner) attempt(ctx context.Context) (Identity, error) {
 				Witness: j.Settings.Witness, Replica: j.Settings.Replica,
 			}, nil
 		}
-		if response := (*statusError)(nil); errors.As(err, &response) && response.code == http.StatusConflict {
+		if response, ok := errors.AsType[*statusError](err); ok && response.code == http.StatusConflict {
 			break
 		}
 	}

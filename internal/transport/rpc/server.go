@@ -264,11 +264,10 @@ func (s *Server) lookup(path string) (*method, *status.Status) {
 		return m, nil
 	}
 	name, found := strings.CutPrefix(path, "/")
-	slash := strings.LastIndexByte(name, '/')
-	if !found || slash < 0 {
+	service, unknown, hasMethod := strings.CutLast(name, "/")
+	if !found || !hasMethod {
 		return nil, status.Newf(codes.Unimplemented, "malformed method name: %q", path)
 	}
-	service, unknown := name[:slash], name[slash+1:]
 	if _, ok := s.services[service]; !ok {
 		return nil, status.Newf(codes.Unimplemented, "unknown service %v", service)
 	}

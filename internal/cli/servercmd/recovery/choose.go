@@ -23,7 +23,7 @@ type choice struct {
 // value of its flag.
 func choose(w io.Writer, all []restore.Remains, command, dataDir string) (choice, error) {
 	best, err := restore.Best(all)
-	if conflict := (*restore.ConflictError)(nil); errors.As(err, &conflict) {
+	if conflict, ok := errors.AsType[*restore.ConflictError](err); ok {
 		var choices strings.Builder
 		for _, group := range conflict.Groups {
 			fmt.Fprintf(&choices, "\n  %s", commandFor(command, group, dataDir))

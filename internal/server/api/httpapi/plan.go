@@ -108,7 +108,7 @@ func (p *planner) apply() error {
 		}
 		err = doc.Place(prefix, strip)
 	}
-	if outside := (*folder.OutsideError)(nil); errors.As(err, &outside) {
+	if outside, ok := errors.AsType[*folder.OutsideError](err); ok {
 		return invalid("%v: remove the prefix %q to write them there", err, outside.Common)
 	} else if err != nil {
 		return invalid("%v", err)
