@@ -47,8 +47,9 @@ func (a *App) spaceHint(ctx context.Context, cfg clientv3.Config) string {
 	return quotaHint(quotas)
 }
 
-// quotaHint is prefixQuotaHint with the prefixes that have as many keys as they may. The error does not say which limit a
-// write has reached, and a user must not erase the history for one that a compaction does not change.
+// quotaHint returns the advice for a write that a prefix quota has rejected. The error does not say whether the limit of bytes or of
+// keys was reached. The usual advice, a compaction, discards history but frees no keys, so the hint also names the prefixes that
+// are at their limit of keys.
 func quotaHint(quotas apiclient.Quotas) string {
 	const namedMax, keysOfJob = 3, 4
 	var full []string

@@ -18,9 +18,9 @@ import (
 	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
-// KeepAliveOptions of KeepAlives. Upstream is required.
+// KeepAliveOptions configures the forwarding of lease renewals. Only Upstream is required.
 type KeepAliveOptions struct {
-	Upstream grpc.ClientConnInterface // as in WatchOptions
+	Upstream grpc.ClientConnInterface // opens streams to a healthy member
 	Metrics  *metric.Registry         // default: not exported
 	Logger   *slog.Logger             // default: none
 }

@@ -25,9 +25,10 @@ type Space struct {
 	// for example while an operator raises them.
 	Quota func(ctx context.Context, id state.MemberID) (quota, size int64)
 
-	// FullDisks returns the voters whose disks are almost full, if the cluster would lose its quorum without them. now
-	// is false if that holds only because other voters are unreachable.
-	FullDisks func(ctx context.Context) (full []state.MemberID, now bool)
+	// FullDisks returns the voters whose disks are almost full, if the cluster would lose its quorum without them.
+	// urgent is false if the quorum depends on them only because other voters are unreachable. The alarm then waits for
+	// returnTime, since those voters may be restarting.
+	FullDisks func(ctx context.Context) (full []state.MemberID, urgent bool)
 
 	// Wake causes a check before the next periodic one. It may be nil.
 	Wake <-chan struct{}
@@ -41,15 +42,15 @@ const (
 
 	// Fractions of the quota.
 	nearlyFull = 0.95 // usage at which early compaction begins
-	fullerStep = 0.01 // growth that triggers the next early compaction
-	spaceBack  = 0.90 // usage below which an alarm is cleared, unless the quota is small
+	growthStep = 0.01 // growth that triggers the next early compaction
+	clearUsage = 0.90 // usage below which an alarm is cleared, unless the quota is small
 )
 
 // clearBelow returns the size below which an alarm is cleared: two more of the largest requests
 // fit, so that the next one does not raise it again.
 func clearBelow(quota, requestMax int64) int64 {
-	back := int64(spaceBack * float64(quota))
-	return max(quota/2, min(back, quota-2*requestMax))
+	usual := int64(clearUsage * float64(quota))
+	return max(quota/2, min(usual, quota-2*requestMax))
 }
 
 // pressure tracks the size of the store between early compactions.
@@ -59,14 +60,14 @@ type pressure struct {
 }
 
 // observe reports whether to compact early now. Compaction may free little space, so it is repeated only after the
-// store has grown by fullerStep. While writes are refused, it is repeated after each giveUpPause: writes matter more
+// store has grown by growthStep. While writes are refused, it is repeated after each giveUpPause: writes matter more
 // than history.
 func (p *pressure) observe(now time.Time, used float64, refusing bool) bool {
 	due := used >= max(p.next, nearlyFull) || (refusing && now.Sub(p.last) >= giveUpPause)
 	if due {
-		p.next, p.last = used+fullerStep, now
+		p.next, p.last = used+growthStep, now
 	}
-	p.next = min(p.next, used+fullerStep)
+	p.next = min(p.next, used+growthStep)
 	return due
 }
 
@@ -77,7 +78,7 @@ const diskAlarm state.MemberID = 0
 // watchDisks raises the alarm before too many members stop because their disks are full, and clears it when there is space. since
 // is when the disks were first seen full, or zero.
 func (s Space) watchDisks(ctx context.Context, term state.Term, since *time.Time) (plan string) {
-	full, now := s.FullDisks(ctx)
+	full, urgent := s.FullDisks(ctx)
 	switch {
 	case len(full) == 0:
 		*since = time.Time{}
@@ -100,7 +101,7 @@ func (s Space) watchDisks(ctx context.Context, term state.Term, since *time.Time
 			s.did(ctx, term, ClearAlarm, "Writes are accepted again", "There is space on the disks.")
 		}
 	case !view.SupportsClusterAlarms():
-	case len(full) > 0 && (now || s.Clock.Now().Sub(*since) >= returnTime):
+	case len(full) > 0 && (urgent || s.Clock.Now().Sub(*since) >= returnTime):
 		if s.alarm(ctx, term, pb.AlarmRequest_ACTIVATE, diskAlarm) {
 			s.did(ctx, term, RefuseWrites, "Writes are refused", "Almost full: the disk of "+strings.Join(names, ", ")+".")
 		}
@@ -167,7 +168,7 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 			if p.observe(s.Clock.Now(), used, refusing) {
 				s.compact(ctx, term, used)
 			}
-			if next := max(p.next, nearlyFull); next < 1 && used >= spaceBack {
+			if next := max(p.next, nearlyFull); next < 1 && used >= clearUsage {
 				history = fmt.Sprintf("Half of the history is compacted once %.0f %% of the quota is used; it is %.0f %%", 100*next, 100*used)
 			}
 		}

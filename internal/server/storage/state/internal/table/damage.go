@@ -178,7 +178,8 @@ func (t *disk) unreadable(path string, err error) error {
 // may be that of a client's request, so it must not block.
 func (t *disk) corrupt(info pebble.DataCorruptionInfo) { _ = t.damaged(info.Path, info.Details) }
 
-// damaged is unreadable for corruption, which also fails the table.
+// damaged reports a corrupt file to Options.Damaged or, without that callback, to Options.Broken. It marks the table as failed,
+// and returns the error for the read.
 func (t *disk) damaged(path string, cause error) error {
 	err := t.unreadable(path, cause)
 	if t.opts.Damaged == nil {

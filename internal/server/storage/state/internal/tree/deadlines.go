@@ -25,6 +25,9 @@ func (d Deadline) Compare(e Deadline) int {
 
 // Deadlines is the set of all deadlines. It never changes: a change returns another set.
 // The nil set is empty.
+//
+// The set is only an index. A deadline is stored in the key's note, the metadata that a v2
+// request keeps beside the version that it writes (TR1).
 type Deadlines struct {
 	set *ordered.Set[Deadline]
 }
@@ -41,7 +44,8 @@ func (d *Deadlines) All() iter.Seq[Deadline] {
 	return func(yield func(Deadline) bool) { d.all().Each(yield) }
 }
 
-// With adds the deadline in the note of a key, if there is one.
+// With returns the set with the deadline of a key, which it reads from the encoded note. If the
+// key does not expire, the set is unchanged.
 func (d *Deadlines) With(key, note string) *Deadlines {
 	if at := deadlineIn(key, note); at != 0 {
 		return &Deadlines{d.all().With(Deadline{at, key})}
@@ -49,7 +53,8 @@ func (d *Deadlines) With(key, note string) *Deadlines {
 	return d
 }
 
-// Without removes the deadline in the former note of a key, if there is one.
+// Without returns the set without the deadline of a key. note belongs to the version that is
+// being replaced or deleted.
 func (d *Deadlines) Without(key, note string) *Deadlines {
 	if at := deadlineIn(key, note); at != 0 {
 		return &Deadlines{d.all().Without(Deadline{at, key})}
