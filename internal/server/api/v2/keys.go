@@ -95,7 +95,7 @@ func (h *Handler) mayHaveValue(ctx context.Context, q request) bool {
 	if done != nil {
 		done()
 	}
-	if missing, ok := errors.AsType[*state.TreeError](err); ok {
+	if _, ok := errors.AsType[*state.TreeError](err); ok {
 		return false
 	}
 	return err != nil || len(node.Value) > 0
