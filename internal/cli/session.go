@@ -56,7 +56,7 @@ func (s *Session) Explain(ctx context.Context, err error) *exit.Failure {
 	case f != nil:
 	case responded && s.options.exitByStatus && isOwn(response):
 		f = &exit.Failure{Code: exitOfStatus(response.Status), Err: err}
-		if failover.Misdirected(response) { // a standby's status is 400 up to version 0.9, and 503 since
+		if failover.Misdirected(response) { // a standby responds with 503, but a repetition cannot succeed
 			f.Code = exit.BadArgs
 		}
 	case s.options.lazy && !responded && !kvstore.Denied(err):

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -12,8 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/system/certificate"
 )
 
-// enrollWitness gets the certificate with which a witness can ask to be added. If the cluster may still have or get
-// members of an earlier version, it gets the key of the CA instead.
+// enrollWitness gets the certificate with which a witness can ask to be added.
 func enrollWitness(ctx context.Context, s *config.Server, id bootstrap.Identity, o bootstrap.EnrollOptions) error {
 	if id.Started && !id.Removed { // an existing witness that has lost its certificate files
 		return bootstrap.CertifyWitness(ctx, o, id.Member, nil, true)
@@ -21,15 +19,7 @@ func enrollWitness(ctx context.Context, s *config.Server, id bootstrap.Identity,
 	if own, err := certificate.OpenWitness(o.Dir); err == nil && own.ID == 0 && o.Token == "" {
 		return nil // the previous attempt has already obtained the certificate
 	}
-	err := bootstrap.CertifyWitness(ctx, o, 0, s.InitialAdvertisePeerURLs.Strings(), true)
-	if errors.Is(err, bootstrap.ErrNoWitnessCertificates) && o.Token != "" {
-		if _, failed := bootstrap.Enroll(ctx, o); failed != nil {
-			return failed
-		}
-		o.Logger.Warn("this witness received the key of the CA, which gives access to all data", "reason", err)
-		return nil
-	}
-	return err
+	return bootstrap.CertifyWitness(ctx, o, 0, s.InitialAdvertisePeerURLs.Strings(), true)
 }
 
 // identifyWitness gets a certificate with the ID of a witness that was just added.
@@ -53,11 +43,11 @@ func (s *Server) identifyWitness(ctx context.Context) error {
 const witnessRenewalPause = time.Hour
 
 // renewWitness requests a new certificate from the members if one is due. A witness that still has the CA's key
-// exchanges it for a certificate once the data format rules out a downgrade to a version that needs the key.
+// exchanges it for a certificate.
 func (s *Server) renewWitness(ctx context.Context) error {
 	a, view := s.listeners.issuer, s.member.View()
 	own, hasKey := certificate.OpenWitness(a.dir)
-	if !view.SupportsWitnessCertificates() || (hasKey == nil && !own.Due(time.Now())) {
+	if hasKey == nil && !own.Due(time.Now()) {
 		return nil
 	}
 	if hasKey == nil && time.Since(a.renewed) < witnessRenewalPause {

@@ -20,7 +20,7 @@ func TestIdleConnections_ChangeNothing(t *testing.T) {
 		crowd(t, c)
 		setPool(t, c, "first")
 		spreadMachines(t, c, 3, "", c.URLs()...)
-		if r := heartbeatsOn(t, c.Members[0].User().Conn())(); r.IntervalMs > 100 || r.Clients > 0 {
+		if r := heartbeatsOn(t, c.Members[0].User().Conn())(); r.IntervalMs > 100 {
 			t.Errorf("the member paces its clients: %v", r)
 		}
 
@@ -39,8 +39,8 @@ func TestLargeFleet_DelaysNoRenewalOfEtcdsClients(t *testing.T) {
 	withLargeFleet(t, func(t *testing.T, c *cluster.Cluster) {
 		lease, _ := hold(t, c, "k")
 		conn := c.Members[0].User().Conn()
-		if r := heartbeatsOn(t, conn)(); r.IntervalMs < 3000 || r.Clients == 0 {
-			t.Fatalf("the member does not pace the clients of both versions: %v", r)
+		if r := heartbeatsOn(t, conn)(); r.IntervalMs < 3000 {
+			t.Fatalf("the member does not pace its clients: %v", r)
 		}
 		renewals, err := pb.NewLeaseClient(conn).LeaseKeepAlive(within(t))
 		must(t, err)

@@ -95,6 +95,9 @@ func (m *member) notifyChosen(ctx context.Context, to state.MemberID) {
 
 // recordEvent proposes a cluster event.
 func (m *member) recordEvent(ctx context.Context, c state.Command) error {
+	if m.w.eventsFail {
+		return context.DeadlineExceeded
+	}
 	if _, limited := ctx.Deadline(); limited { // by the real clock, on which a run must not depend
 		ctx = m.withTimeout(m.ctx, time.Second)
 	}
@@ -152,21 +155,18 @@ func (w *world) expectLeader(want *member) func(error) {
 	}
 }
 
-// TestMoveLeaderSeeds moves leadership away from the preferred member. It must not be returned: neither in the first
-// format, in which no event records the move, nor after a restart, which the chosen member's memory does not survive.
+// TestMoveLeaderSeeds moves leadership away from the preferred member. It must not be returned: neither if no
+// event records the move, nor after a restart, which the chosen member's memory does not survive.
 func TestMoveLeaderSeeds(t *testing.T) {
 	runFewSeeds(t, func(w *world) {
 		w.calm(35 * time.Second)
 		w.placement = true
-		firstFormat := w.seed/2%2 == 0
-		if firstFormat {
-			w.oracle.genesis.Format, w.oracle.model.format = 1, 1
-		}
+		w.eventsFail = w.seed/2%2 == 0
 		w.after(5*time.Second, func() {
 			preferred, chosen := w.nemesis.leader(), w.anyFollower()
 			preferred.priority = 1
 			preferred.moveLeader(chosen, w.expectLeader(chosen))
-			if firstFormat {
+			if w.eventsFail {
 				return
 			}
 			w.after(10*time.Second, func() {

@@ -51,6 +51,7 @@ func TestPlacementSeeds(t *testing.T) {
 			w.bootstrapWithWitness()
 		}
 		w.placement = true
+		w.oracle.genesis.Format, w.oracle.model.format = state.Format, state.Format // the task waits for a format that is served
 		for _, m := range w.members {
 			m.priority = w.fate.IntN(3)
 		}

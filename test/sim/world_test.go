@@ -17,6 +17,7 @@ type setup struct {
 	joint         bool          // with joint configurations
 	spare         time.Duration // after which a learner replaces a voter by itself; 0: operators change the members
 	placement     bool          // leaders move leadership by priority and by the speed of disks
+	eventsFail    bool          // leaders cannot record their moves
 	tick          time.Duration
 	electionTicks int
 	keepEntries   int    // applied entries kept in the log

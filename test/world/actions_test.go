@@ -161,11 +161,7 @@ func (a action) degrades() bool { return a.harm != harmless && !a.brief && a.nam
 
 // perform runs a step whose target is resolved, and reports whether it has taken effect.
 func (a action) perform(w *world, s step, isAlone bool) bool {
-	if isPlanned(w.schedule) {
-		if w.exempts("the attempts of jobs during a step in an earlier data format", w.upgrade.isPending.Load()) {
-			defer w.jobs.hazards.begin(hazard{losses: lossesPerFault, recurs: true})()
-		}
-	} else if a.degrades() {
+	if !isPlanned(w.schedule) && a.degrades() {
 		defer w.jobs.hazards.begin(hazard{recurs: true})()
 	}
 	if a.inject != nil {

@@ -63,9 +63,7 @@
 // time that it has taken before the first step. Their jobs have one attempt, and each must run once and in time. No client is
 // behind an HTTP/2 balancer, which G13 does not cover.
 //
-// The members keep their version, so an upgrade is a rolling restart here. Half of the runs that have one, and no distant members,
-// begin in data format 10. They hold it until that restart, after which it must rise. G13 covers a busy queue only from then on. Earlier
-// jobs therefore have several attempts and no time limit, but each enqueue must succeed, and each job must run once.
+// The members keep their version, so an upgrade is a rolling restart here.
 //
 // During planned work and single faults, etcd's client also keeps streams that require a leader, and the ended ones are counted.
 //

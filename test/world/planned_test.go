@@ -66,7 +66,6 @@ func (g *generator) plan(names []string) {
 	if len(names) == 0 && allowsPlannedCutover(g.schedule) && g.chance(25) {
 		add("planned-cutover", nil)
 	}
-	g.drawHeldFormat()
 }
 
 // fitSetupToTenants removes what would disturb a planned run even without a fault of the product.
@@ -109,14 +108,12 @@ func restart(w *world, target string, length time.Duration) {
 	w.awaitHealthy()
 }
 
-// restartAll is the procedure of docs/guides/upgrade.md. The members keep their version, but stop holding the format.
+// restartAll is the procedure of docs/guides/upgrade.md. The members keep their version.
 func restartAll(w *world, _ string, length time.Duration) {
 	for _, i := range w.newRandom().Perm(len(memberNames)) {
 		w.alertPrograms(length)
-		w.releaseFormat(memberNames[i])
 		restart(w, memberNames[i], length/3)
 	}
-	w.awaitRaise()
 }
 
 // awaitHealthy waits until "kvorum status --exit-code" succeeds.

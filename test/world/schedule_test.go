@@ -66,9 +66,6 @@ const (
 
 	// withPlannedWork adds the tenants and the checks of G13. No step counts as a fault, and no excuse applies.
 	withPlannedWork = "planned"
-
-	// withHeldFormat lets a planned run begin in an earlier data format, which the members hold until their first rolling restart.
-	withHeldFormat = "held-format"
 )
 
 func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }

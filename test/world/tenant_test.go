@@ -13,7 +13,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/feature/queue"
 	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
@@ -211,25 +210,12 @@ func (t tenant) addJob(random *rand.Rand) {
 	w.tenancy.mu.Lock()
 	w.tenancy.waiting[body] = 0
 	w.tenancy.mu.Unlock()
-	mayMeetStep := w.burstSteps.Load() > 0 || delay > 0
-	if w.exempts("the time and attempts of a job in an earlier data format", w.upgrade.isPending.Load() && mayMeetStep) {
-		t.addUntimedJob(body, delay)
-		return
-	}
 	t.call("enqueue", func(ctx context.Context) error { return t.enqueue(ctx, body, 1, delay) })
 	w.tenancy.mu.Lock()
 	defer w.tenancy.mu.Unlock()
 	if _, ok := w.tenancy.waiting[body]; ok {
 		w.tenancy.waiting[body] = w.now() + delay + rounding
 	}
-}
-
-// addUntimedJob adds a job in an earlier data format, where G13 does not cover a busy queue: hosts compete, and a lost claim costs an
-// attempt. The call must still succeed, and the job must run once.
-func (t tenant) addUntimedJob(body string, delay time.Duration) {
-	ctx, cancel := context.WithTimeout(t.ctx, recoveryTime)
-	defer cancel()
-	t.check("enqueue", t.enqueue(ctx, body, queue.AttemptsDefault, delay))
 }
 
 const deliveryActivity = "delivery"

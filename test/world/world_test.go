@@ -97,7 +97,6 @@ type world struct {
 	// Of a planned run.
 	tenancy     tenancy
 	redirection redirection
-	upgrade     upgrade
 }
 
 // latency returns the least time that a packet takes. Most take up to twice as long.
@@ -162,9 +161,6 @@ func (w *world) run() {
 func (w *world) deploy() {
 	if w.has(withTLS) {
 		w.startCA()
-	}
-	if w.has(withHeldFormat) {
-		w.createHeldCluster()
 	}
 	for _, name := range memberNames {
 		w.machines[name].supervise(w.runMember)

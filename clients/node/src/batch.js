@@ -26,21 +26,16 @@ async function enqueueAll(transport, queue, given) {
   const jobs = prepare(given);
   const path = pathOf('queues', queue);
   /** @type {Enqueued[]} */ const results = [];
-  let batches = true; // until a server of an earlier version has lacked their route
   let cause;
   while (results.length < jobs.length && !cause) {
     let size = 0;
-    const next = jobs.slice(results.length, results.length + (batches ? JOBS_MAX : 1)).filter(job => (size += job.body.length) <= BYTES_MAX);
+    const next = jobs.slice(results.length, results.length + JOBS_MAX).filter(job => (size += job.body.length) <= BYTES_MAX);
     try {
-      const received = await (batches ? sendBatch(transport, path, next) : sendSingle(transport, path, next[0]));
+      const received = await sendBatch(transport, path, next);
       // The next request has the jobs without a result. Only a repetition duplicates a generated ID.
       results.push(...received.map((result, i) => (result.status === 'duplicate' && next[i].idTTL ? { ...result, status: 'added' } : result)));
     } catch (error) {
       if (!(error instanceof KvorumError)) throw error;
-      if (batches && lacksRoute(error)) {
-        batches = false;
-        continue;
-      }
       cause = error;
       /** @type {Enqueued} */ const result = { status: isUncertain(error) ? 'uncertain' : 'refused', error: error.message };
       results.push(...next.map(() => result));
@@ -50,14 +45,6 @@ async function enqueueAll(transport, queue, given) {
   const first = results.findIndex(result => result.error !== undefined);
   if (first < 0) return results;
   throw new EnqueueError(`jobs[${first}] is the first that is ${results[first].status}: ${results[first].error}`, results, cause);
-}
-
-/**
- * A proxy with a namespace responds to an unknown path with status 403.
- * @param {KvorumError} error
- */
-function lacksRoute({ status, message }) {
-  return status === 404 || status === 405 || (status === 403 && message.includes('does not serve this path'));
 }
 
 /**
@@ -89,17 +76,6 @@ async function sendBatch(transport, path, pending) {
     return { body_base64: body.toString('base64'), delay_seconds: delay, attempts, id, id_ttl_seconds: idTTL };
   });
   return JSON.parse((await transport.send('POST', `${path}/jobs`, {}, { body: JSON.stringify({ jobs }) })).text).results;
-}
-
-/**
- * @param {Transport} transport
- * @param {string} path
- * @param {Pending} job
- * @returns {Promise<any[]>}
- */
-async function sendSingle(transport, path, { body, delay, attempts, id, idTTL }) {
-  const added = JSON.parse((await transport.send('POST', path, { delay, attempts, id, id_ttl: idTTL }, { body })).text);
-  return [{ status: added.duplicate ? 'duplicate' : 'added', id: added.id }];
 }
 
 module.exports = { enqueueAll };

@@ -23,7 +23,7 @@ async function load() {
   const roles = await Promise.all(
     all.map(async name => ({ name, rights: name === 'root' ? [everything] : await rightsOf(name) })),
   );
-  const limited = (await api('quotas').catch(() => null))?.users ?? []; // an older member has no such route
+  const limited = (await api('quotas')).users ?? [];
   return { users, roles, suspended: limited.filter(u => u.suspended).map(u => u.user) };
 }
 

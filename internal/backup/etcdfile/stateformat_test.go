@@ -7,14 +7,14 @@ import (
 )
 
 // The rows are those that versions have written, which every later one must read.
-func TestStateFormat_IsNeverBelowThatOfTheWriter(t *testing.T) {
+func TestStateFormat_IsZeroUnlessRecorded(t *testing.T) {
 	for name, tt := range map[string]struct {
 		rows [][2]string
 		want uint32
 		err  error
 	}{
 		"0.2.0":   {[][2]string{{"format", "\x00\x00\x00\x02"}}, 0, nil},
-		"0.7.0":   {[][2]string{{"history", "ID"}}, 10, nil},
+		"0.7.0":   {[][2]string{{"history", "ID"}}, 0, nil},
 		"0.8.0":   {[][2]string{{"history", "ID"}, {"state", "\x00\x00\x00\x09"}}, 9, nil},
 		"damaged": {[][2]string{{"state", "\x09"}}, 0, ErrDamaged},
 	} {

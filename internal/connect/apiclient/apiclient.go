@@ -309,7 +309,7 @@ func (c *Client) send(ctx context.Context, q Request, skipUnavailable bool) (r R
 			return err
 		case r.rejectedByLearner():
 			return failover.ErrLearner
-		case failover.Unavailable(r.Status) && skipUnavailable:
+		case r.Status == http.StatusServiceUnavailable && skipUnavailable:
 			return rejection(q, r)
 		}
 		return nil

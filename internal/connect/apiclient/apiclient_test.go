@@ -43,7 +43,7 @@ func TestClient_RepeatsOnlyWhatIsSafe(t *testing.T) {
 }
 
 func TestClient_LeavesAServerThatShutsDown(t *testing.T) {
-	stopping := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(499) })
+	stopping := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	healthy := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "1") })
 	for method, repeated := range map[string]bool{http.MethodGet: true, http.MethodPost: false} {
 		c := New(Options{Endpoints: []Endpoint{stopping, healthy}})

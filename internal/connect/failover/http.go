@@ -152,14 +152,11 @@ type transport struct {
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	t.pool.mu.Lock()
-	stale, outsider, expected := t.endpoint.staleHTTP, t.endpoint.outsider, t.pool.mu.own.lineage.ID
+	stale, expected := t.endpoint.staleHTTP, t.pool.mu.own.lineage.ID
 	t.endpoint.staleHTTP = false
 	t.pool.mu.Unlock()
 	if stale {
 		t.inner.CloseIdleConnections()
-	}
-	if outsider != 0 {
-		return nil, errForeignHTTP
 	}
 
 	var remote net.Addr
@@ -174,7 +171,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		response, err = nil, errForeignHTTP
 	}
 	failed := err != nil && !errors.Is(r.Context().Err(), context.Canceled)
-	if remote != nil && (failed || (err == nil && Unavailable(response.StatusCode))) {
+	if remote != nil && (failed || (err == nil && response.StatusCode == http.StatusServiceUnavailable)) {
 		t.pool.options.Dialer.Demote(remote)
 		t.inner.CloseIdleConnections() // also this one, when it becomes idle
 	}

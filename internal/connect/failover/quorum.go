@@ -59,7 +59,7 @@ func (p *Pool) confirmOwn(conn grpc.ClientConnInterface, endpoints []*Endpoint, 
 				case r.superseded:
 					cancel()
 				case p.confirmsQuorum(ctx, conn, to, own.ID):
-					r.Lineage, r.hasQuorum = own, true // a member of version 0.7 reports only the fingerprint
+					r.hasQuorum = true
 					cancel()
 				}
 			}

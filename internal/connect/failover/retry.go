@@ -34,12 +34,6 @@ var errLearnerUnavailable = status.Error(codes.Unavailable, fault.LearnerUnsuppo
 // Moved reports whether a stream has ended only because it belongs at another endpoint. It may be reopened at once.
 func Moved(err error) bool { return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrAbandoned) }
 
-// Unavailable reports whether an HTTP status means that its endpoint cannot serve a request, although another one may.
-func Unavailable(httpStatus int) bool {
-	const canceled = 499 // up to version 0.9, a server that shuts down cancels its requests with this status
-	return httpStatus == http.StatusServiceUnavailable || httpStatus == canceled
-}
-
 // repeatedStatuses are those after which the manual tells HTTP clients to repeat a request.
 var repeatedStatuses = []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
 
@@ -64,7 +58,7 @@ func Transient(err error) bool {
 	var response interface{ HTTPStatus() int }
 	if errors.As(err, &response) {
 		const noResponse = 0
-		if s := response.HTTPStatus(); Unavailable(s) || slices.Contains(repeatedStatuses, s) || s == noResponse || s == http.StatusRequestTimeout {
+		if s := response.HTTPStatus(); slices.Contains(repeatedStatuses, s) || s == noResponse || s == http.StatusRequestTimeout {
 			return true
 		}
 	}

@@ -112,7 +112,6 @@ var rules = map[string]rule{
 	heartbeatpb.Turns_Take_FullMethodName:      restarts,
 
 	queuepb.Queues_Enqueue_FullMethodName: takesID,
-	queuepb.Queues_Put_FullMethodName:     takesID,
 	queuepb.Queues_Claim_FullMethodName:   takesID,
 	queuepb.Queues_Take_FullMethodName:    claims,
 	queuepb.Queues_Renew_FullMethodName:   claims,

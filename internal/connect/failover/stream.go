@@ -97,10 +97,6 @@ func (s *stream) attempt(next attemptSpec) error {
 	inner, err := s.open(c.ctx, finish)
 	if err != nil {
 		finish(err)
-		if errors.Is(err, errForeign) { // see Endpoint.outsider
-			s.pool.rejectedAsForeign(s.caller, c, len(next.tried))
-			return ErrUnavailable
-		}
 		return causeOf(c.ctx, err)
 	}
 	s.ClientStream, s.call = inner, c
@@ -181,7 +177,7 @@ func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
 	var id lineage.ID
 	copy(id[:], x.GetResponse().GetLineage())
 	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
-		p.budget.Observe(&heartbeatpb.Offer{Clients: r.Clients, IntervalMs: r.IntervalMs})
+		p.budget.Observe(&heartbeatpb.Offer{IntervalMs: r.IntervalMs})
 		p.reportLocked(e, requestid.ParsePosition(r.Position))
 		e.passed, e.down, e.failed, e.suspected = e.heard, time.Time{}, false, false
 	}

@@ -3,7 +3,6 @@ package failover
 import (
 	"encoding/binary"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,14 +23,6 @@ func join(l lineage.Lineage, members ...*member) {
 		m.lineage.Store(&l)
 		m.lineageID.Store(binary.BigEndian.Uint64(l.ID[:]))
 		m.calls.Store(0)
-	}
-}
-
-// joinAsVersion07 is join for members that report only a position.
-func joinAsVersion07(l lineage.Lineage, members ...*member) {
-	join(l, members...)
-	for _, m := range members {
-		m.lineage.Store(nil)
 	}
 }
 
@@ -112,42 +103,6 @@ func TestOneEndpoint_FollowsACutoverFromAFrozenMember(t *testing.T) {
 		c.retired.Store(1)
 		if n := c.failures(get); n > 1 {
 			t.Errorf("%d calls failed", n)
-		}
-	})
-}
-
-func TestVersion07_IsAvoidedOnlyWhileItIsForeign(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		old := c.members[0]
-		// A probe finds out, since the fake member does not reject the position of a write.
-		executes := func() bool {
-			time.Sleep(5 * time.Second)
-			c.pool.Position(t.Context())
-			synctest.Wait()
-			old.calls.Store(0)
-			c.failures(put)
-			c.failures(get)
-			return old.calls.Load() > 0
-		}
-		join(original, c.members...)
-		joinAsVersion07(original, old)
-		if !executes() {
-			t.Error("a member of the cluster is not used")
-		}
-		joinAsVersion07(unrelated, old)
-		if executes() {
-			t.Error("a foreign member is used")
-		}
-		c.members[1].frozen.Store(true)
-		c.members[2].frozen.Store(true)
-		if executes() {
-			t.Error("a foreign member is used while the cluster is silent")
-		}
-		c.members[1].frozen.Store(false)
-		c.members[2].frozen.Store(false)
-		joinAsVersion07(unrelated, c.members...)
-		if !executes() || c.failures(put) > 0 {
-			t.Error("the client does not follow a cutover")
 		}
 	})
 }

@@ -56,13 +56,3 @@ func TestBudget_IsSharedByAllRepetitionsOfAClient(t *testing.T) {
 		})
 	}
 }
-
-func TestBudget_FollowsThePaceOfVersion080(t *testing.T) {
-	for clients, want := range map[int64]int64{0: 0, 200: 0, 400: 900, 5000: 3333} {
-		var b Budget
-		b.Observe(&heartbeatpb.Offer{Clients: clients})
-		if b.Interval().Milliseconds() != want {
-			t.Errorf("%d clients: %v, want %d ms", clients, b.Interval().Duration(), want)
-		}
-	}
-}

@@ -24,9 +24,6 @@ const namespaceBytesMax = 4 << 10
 
 // Member is the member at which a Module runs. Its methods with a context act for the client of that gRPC call, with its request ID.
 type Member interface {
-	// HasCommands reports whether the state machine executes the commands of queues.
-	HasCommands(context.Context) bool
-
 	// Enqueue proposes the commands of submissions in one entry, and sets their results. An error concerns all of them. In a batch,
 	// each has its own request ID; see requestid.OfPart.
 	Enqueue(ctx context.Context, all []*Submission, isBatch bool) error
@@ -36,9 +33,6 @@ type Member interface {
 
 	// IsRepetition reports whether a Claim with the request ID has been executed.
 	IsRepetition(context.Context, *queuepb.ClaimCommand) bool
-
-	// HasQuota reports whether a key counts against the quota of a prefix.
-	HasQuota(key string) bool
 
 	LeaseEpoch() LeaseEpoch
 
@@ -67,11 +61,11 @@ type Service struct {
 	UrgentFailed func(error)
 }
 
-// LacksService reports whether a call must do without the service, because it has reached etcd, an earlier version or an earlier format.
+// LacksService reports whether a call must do without the service, for example because it has reached etcd.
 func LacksService(err error) bool { return status.Code(err) == codes.Unimplemented }
 
 var (
-	errEarlierFormat = status.Error(codes.Unimplemented, "kvorum: this request needs data format 11")
+	errOtherRecord   = status.Error(codes.Unimplemented, "kvorum: the request ID has the record of another kind of request")
 	errUnknownOption = status.Error(codes.Unimplemented, "kvorum: the request has an option that this version does not know: upgrade the server")
 )
 
@@ -86,9 +80,6 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkBatch(jobs))
 	if err != nil {
 		return nil, err
-	}
-	if !s.Module.member.HasCommands(ctx) {
-		return nil, errEarlierFormat
 	}
 	all, hasID := make([]*Submission, len(jobs)), s.header(ctx, requestid.Header) != ""
 	for i, job := range jobs {
@@ -111,8 +102,9 @@ func responseOf(s *Submission) (*queuepb.PutResponse, error) {
 		return &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}}, nil
 	}
 	if kvstore.Is(s.Err, fault.RequestIDReused) {
-		// The first attempt may have been made in an earlier format. Only putOnce can continue it, or tell that it was another request.
-		return nil, errEarlierFormat
+		// The first attempt may have been a transaction, before the data had format 11.
+		// Only putOnce can continue it, or tell that it was another request.
+		return nil, errOtherRecord
 	}
 	return s.Added, kvstore.StatusOf(s.Err).Err()
 }
@@ -136,15 +128,6 @@ func batchResponseOf(all []*Submission) (*queuepb.PutResponse, error) {
 	return response, nil
 }
 
-// Put implements queuepb.QueuesServer.
-func (s Service) Put(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
-	added, err := s.Enqueue(ctx, r)
-	if err == nil {
-		added.HasQuota = s.Module.member.HasQuota(string(r.Namespace) + keysOf(r.Queue).Folder(queueplan.IDs))
-	}
-	return added, err
-}
-
 // Claim implements queuepb.QueuesServer.
 func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.ClaimResponse, error) {
 	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkWorkers(r.Workers...))
@@ -152,9 +135,6 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 		return nil, err
 	}
 	member := s.Module.member
-	if !member.HasCommands(ctx) {
-		return nil, errEarlierFormat
-	}
 	isRepetition := func() bool { return member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)}) }
 	if r.Probe {
 		return &queuepb.ClaimResponse{Repeated: isRepetition()}, nil
@@ -171,11 +151,6 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 	}
 
 	response, err := q.assign(ctx, c, r.Workers, propose)
-	// A proxy of version 0.9.0 sends no request ID, and takes a missing claim for an empty queue.
-	for more := response; more.GetIncomplete() && s.header(ctx, requestid.Header) == ""; {
-		more, _ = q.assign(ctx, c, r.Workers[len(response.Claims):], propose) // an error must not lose the claims so far
-		response.Claims, response.Incomplete = append(response.Claims, more.GetClaims()...), more == nil || more.Incomplete
-	}
 	return response, kvstore.StatusOf(err).Err()
 }
 

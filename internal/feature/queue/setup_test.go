@@ -59,9 +59,7 @@ func withMember(t *testing.T, test func(*testing.T, client)) {
 // storeMember implements Member.
 type storeMember struct{ store *memstore.Store }
 
-func (storeMember) HasCommands(context.Context) bool { return true }
-func (storeMember) HasQuota(string) bool             { return false }
-func (storeMember) LeaseEpoch() LeaseEpoch           { return LeaseEpoch{} }
+func (storeMember) LeaseEpoch() LeaseEpoch { return LeaseEpoch{} }
 
 func (storeMember) LeasedKeys(context.Context) (iter.Seq[string], error) {
 	return func(func(string) bool) {}, nil

@@ -120,7 +120,7 @@ func (q *queue) hasClaimed(ctx context.Context, s kvstore.Store, id string) (boo
 	if failover.Transient(err) {
 		return false, err
 	}
-	return r.GetRepeated(), nil // earlier versions reject the call, and have no such record
+	return r.GetRepeated(), nil // etcd rejects the call, and has no such record
 }
 
 // claim executes one command of a take, for at most one worker. The claim is nil if the response has none.

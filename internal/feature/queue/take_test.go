@@ -253,7 +253,7 @@ func TestTake_RepetitionDeliversAClaimOfATakeThatBeganInAnEarlierFormat(t *testi
 				isRaised = true
 				c.take(Take{}, 1)
 				time.AfterFunc(time.Second, func() { c.put(Put{Attempts: 1}) })
-				return errEarlierFormat
+				return errUnknownOption
 			})
 			how := Take{ID: "take", Wait: 5 * time.Second, IsRepetition: isRepetition}
 			if _, err := host.module.Take(t.Context(), host.caller, name, how); !kvstore.Is(err, rpctypes.ErrTimeout) {
@@ -358,8 +358,7 @@ func TestTake_OneJobWakesOneOfManyWorkers(t *testing.T) {
 	})
 }
 
-// A proxy of version 0.9.0 asks for several claims at once, without a request ID.
-func TestService_ClaimsBehindManyExpiredJobs(t *testing.T) {
+func TestTake_ClaimsBehindManyExpiredJobs(t *testing.T) {
 	withMember(t, func(t *testing.T, c client) {
 		const expired = 50
 		for id := range int64(expired) {
@@ -369,12 +368,8 @@ func TestService_ClaimsBehindManyExpiredJobs(t *testing.T) {
 		c.put(Put{})
 		c.put(Put{})
 		time.Sleep(10 * time.Second)
-		worker := &queuepb.Worker{Ttl: int64(time.Minute)}
-		request := &queuepb.ClaimRequest{Queue: name, Workers: []*queuepb.Worker{worker, worker, worker}}
-		r, err := queuepb.NewQueuesClient(c.caller.Store.Conn).Claim(t.Context(), request)
-		if err != nil || len(r.Claims) != 2 || len(r.Claims[0].Previous) == 0 {
-			t.Errorf("%v, %v", r, err)
-		}
+		c.take(Take{}, expired+1)
+		c.take(Take{}, expired+2)
 		c.wantCounts(Info{Claimed: 2, Dead: expired, Total: expired + 2})
 	})
 }

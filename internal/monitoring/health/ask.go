@@ -17,10 +17,6 @@ const CallFacts = "report"
 // once a second.
 const Brief = "brief"
 
-// CallCondition is how the leader of an older version asks for the brief facts. A member of that
-// version answers CallFacts without them.
-const CallCondition = "condition"
-
 // Call calls a method of another member.
 type Call func(ctx context.Context, method string, request []byte) ([]byte, error)
 
@@ -35,9 +31,6 @@ func Ask(ctx context.Context, call Call) (f Facts, err error) {
 // AskBriefly returns the brief facts of the member that call reaches.
 func AskBriefly(ctx context.Context, call Call) (f Facts, err error) {
 	err = f.add(ctx, call, CallFacts, Brief)
-	if f.Syncs == nil && ctx.Err() == nil { // an older version
-		err = f.add(ctx, call, CallCondition, "")
-	}
 	if err == nil && f.Syncs == nil {
 		err = fmt.Errorf("the member does not report its disk latency")
 	}

@@ -20,7 +20,7 @@ type Facts struct {
 	Writes uint64 `json:"writes"` // keys put and deleted
 	Events uint64 `json:"events"` // events sent to watchers
 
-	Syncs   *Syncs   `json:"syncs"` // syncs of the log; nil if the member runs an older version
+	Syncs   *Syncs   `json:"syncs"` // syncs of the log
 	Reaches []uint64 `json:"reaches"`
 	Links   []Link   `json:"links,omitempty"`
 	Removed []uint64 `json:"removed_by,omitempty"` // members that say that this one was removed
@@ -51,8 +51,8 @@ type Facts struct {
 	// Unreached is how long it has had a leader, but no connection to each of these members.
 	Unreached map[uint64]time.Duration `json:"unreached,omitempty"`
 
-	Progress *Progress  `json:"progress,omitempty"` // nil: the member has an older version
-	History  lineage.ID `json:"history,omitzero"`   // zero: unknown
+	Progress *Progress  `json:"progress,omitempty"`
+	History  lineage.ID `json:"history,omitzero"` // zero: unknown
 
 	LogFrom uint64 `json:"log_from,omitempty"` // oldest entry in the log of a witness
 

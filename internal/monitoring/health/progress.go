@@ -28,7 +28,7 @@ const (
 	StallWrites Stall = "writes" // writes of its clients wait, and none completes
 )
 
-// Progress is a member's recent history in the consensus. Versions up to 0.2.0 do not report it.
+// Progress is a member's recent history in the consensus.
 type Progress struct {
 	Leader    uint64        `json:"leader"`             // 0: none
 	LeaderFor time.Duration `json:"leader_for"`         // time since Leader last changed

@@ -62,8 +62,7 @@ const (
 	// ProxyTrailer (proxy to client) is present if the server is a proxy.
 	ProxyTrailer = "kvorum-proxy"
 
-	// ClientsTrailer and IntervalTrailer (server to client) have the fields of a heartbeatpb.Offer, as decimal numbers.
-	ClientsTrailer  = "kvorum-clients"
+	// IntervalTrailer (server to client) has the interval of a heartbeatpb.Offer, as a decimal number.
 	IntervalTrailer = "kvorum-interval-ms"
 )
 

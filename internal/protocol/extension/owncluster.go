@@ -8,7 +8,7 @@ import (
 )
 
 // This file defines how a client with several endpoints keeps its requests from reaching another cluster. Members
-// report their lineage without a login, and reject the requests that expect another one. etcd and versions up to 0.7 do neither.
+// report their lineage without a login, and reject the requests that expect another one. etcd and proxies do neither.
 
 // ForeignCluster rejects a request before anything of it is executed.
 var ForeignCluster = &fault.Fault{Code: fault.Unavailable, Text: "kvorum: this member belongs to another cluster than the client's other endpoints"}

@@ -85,7 +85,6 @@ func (x *Extension) GetResponse() *Response {
 // Offer says that the stream accepts heartbeats, and that its progress notifications follow their events.
 type Offer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Clients       int64                  `protobuf:"varint,1,opt,name=clients,proto3" json:"clients,omitempty"`                         // for version 0.8.0; see pace.Pacer.Fleet
 	IntervalMs    int64                  `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"` // see pace.Interval
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -119,13 +118,6 @@ func (x *Offer) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Offer.ProtoReflect.Descriptor instead.
 func (*Offer) Descriptor() ([]byte, []int) {
 	return file_heartbeat_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *Offer) GetClients() int64 {
-	if x != nil {
-		return x.Clients
-	}
-	return 0
 }
 
 func (x *Offer) GetIntervalMs() int64 {
@@ -304,7 +296,6 @@ type Response struct {
 	Revision       int64  `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	Authentication bool   `protobuf:"varint,6,opt,name=authentication,proto3" json:"authentication,omitempty"`           // it is enabled
 	Position       string `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`                        // for the IDs of writes, as in the trailer of a health check
-	Clients        int64  `protobuf:"varint,8,opt,name=clients,proto3" json:"clients,omitempty"`                         // as in Offer
 	IntervalMs     int64  `protobuf:"varint,9,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"` // as in Offer
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -387,13 +378,6 @@ func (x *Response) GetPosition() string {
 		return x.Position
 	}
 	return ""
-}
-
-func (x *Response) GetClients() int64 {
-	if x != nil {
-		return x.Clients
-	}
-	return 0
 }
 
 func (x *Response) GetIntervalMs() int64 {
@@ -500,11 +484,10 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\tExtension\x12.\n" +
 	"\x05offer\x18\xe8\a \x01(\v2\x17.kvorum.heartbeat.OfferR\x05offer\x124\n" +
 	"\arequest\x18\xe9\a \x01(\v2\x19.kvorum.heartbeat.RequestR\arequest\x127\n" +
-	"\bresponse\x18\xea\a \x01(\v2\x1a.kvorum.heartbeat.ResponseR\bresponse\"B\n" +
-	"\x05Offer\x12\x18\n" +
-	"\aclients\x18\x01 \x01(\x03R\aclients\x12\x1f\n" +
+	"\bresponse\x18\xea\a \x01(\v2\x1a.kvorum.heartbeat.ResponseR\bresponse\".\n" +
+	"\x05Offer\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
-	"intervalMs\"\\\n" +
+	"intervalMsJ\x04\b\x01\x10\x02\"\\\n" +
 	"\aRequest\x125\n" +
 	"\bholdings\x18\x01 \x03(\v2\x19.kvorum.heartbeat.HoldingR\bholdings\x12\x1a\n" +
 	"\bperiodic\x18\x02 \x01(\bR\bperiodic\"L\n" +
@@ -513,7 +496,7 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\x04keys\x18\x02 \x03(\v2\x15.kvorum.heartbeat.KeyR\x04keys\":\n" +
 	"\x03Key\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12!\n" +
-	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\"\x8d\x02\n" +
+	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\"\xf9\x01\n" +
 	"\bResponse\x12\x1a\n" +
 	"\bdeclined\x18\x01 \x01(\bR\bdeclined\x12\x16\n" +
 	"\x06intact\x18\x02 \x03(\bR\x06intact\x12\x18\n" +
@@ -521,10 +504,9 @@ const file_heartbeat_proto_rawDesc = "" +
 	"\alineage\x18\x04 \x01(\fR\alineage\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x03R\brevision\x12&\n" +
 	"\x0eauthentication\x18\x06 \x01(\bR\x0eauthentication\x12\x1a\n" +
-	"\bposition\x18\a \x01(\tR\bposition\x12\x18\n" +
-	"\aclients\x18\b \x01(\x03R\aclients\x12\x1f\n" +
+	"\bposition\x18\a \x01(\tR\bposition\x12\x1f\n" +
 	"\vinterval_ms\x18\t \x01(\x03R\n" +
-	"intervalMs\"\r\n" +
+	"intervalMsJ\x04\b\b\x10\t\"\r\n" +
 	"\vTurnRequest\"B\n" +
 	"\fTurnResponse\x12\x18\n" +
 	"\agranted\x18\x01 \x01(\bR\agranted\x12\x18\n" +

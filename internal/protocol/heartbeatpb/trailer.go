@@ -6,22 +6,16 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
-// Trailer returns the gRPC trailer with which a health check reports the fields of an offer.
+// Trailer returns the gRPC trailer with which a health check reports an offer.
 func (x *Offer) Trailer() map[string][]string {
-	trailer := map[string][]string{extension.IntervalTrailer: {strconv.FormatInt(x.IntervalMs, 10)}}
-	if x.Clients > 0 {
-		trailer[extension.ClientsTrailer] = []string{strconv.FormatInt(x.Clients, 10)}
-	}
-	return trailer
+	return map[string][]string{extension.IntervalTrailer: {strconv.FormatInt(x.IntervalMs, 10)}}
 }
 
-// OfferOf is the inverse of Offer.Trailer. A field that is missing or malformed is 0.
+// OfferOf is the inverse of Offer.Trailer. An interval that is missing or malformed is 0.
 func OfferOf(trailer map[string][]string) *Offer {
-	field := func(name string) (n int64) {
-		if texts := trailer[name]; len(texts) > 0 {
-			n, _ = strconv.ParseInt(texts[0], 10, 64)
-		}
-		return n
+	offer := new(Offer)
+	if texts := trailer[extension.IntervalTrailer]; len(texts) > 0 {
+		offer.IntervalMs, _ = strconv.ParseInt(texts[0], 10, 64)
 	}
-	return &Offer{Clients: field(extension.ClientsTrailer), IntervalMs: field(extension.IntervalTrailer)}
+	return offer
 }

@@ -17,16 +17,11 @@ const NoLease = 24 * time.Hour
 // A Report is a message with the pace of a server.
 type Report interface {
 	GetIntervalMs() int64
-	GetClients() int64
 }
 
-// IntervalOf returns the interval of a server. Version 0.8.0 reports only its clients, and expects 4.5 ms for each beyond 200.
+// IntervalOf returns the interval of a server.
 func IntervalOf(r Report) Interval {
-	ms := r.GetIntervalMs()
-	if ms == 0 {
-		ms = (r.GetClients() - 200) * 9 / 2
-	}
-	return Interval(time.Duration(min(max(ms, 0), IntervalMax.Milliseconds())) * time.Millisecond)
+	return Interval(time.Duration(min(max(r.GetIntervalMs(), 0), IntervalMax.Milliseconds())) * time.Millisecond)
 }
 
 // Duration returns the interval as a time.Duration.

@@ -58,12 +58,3 @@ func (p *Pacer) Interval() Interval { return Interval(p.interval.Load()) }
 
 // isBusy reports whether the interval exceeds the one that clients use by default.
 func (p *Pacer) isBusy() bool { return p.Interval().Duration() > time.Second }
-
-// Fleet returns the number from which clients of version 0.8.0 derive their times, instead of the interval. It is 0 unless they
-// need to slow down, so that idle connections do not affect them either.
-func (p *Pacer) Fleet() int64 {
-	if !p.isBusy() {
-		return 0
-	}
-	return p.Clients()
-}

@@ -25,16 +25,15 @@ func TestPacer_FollowsTheActiveClients(t *testing.T) {
 		clients     int
 		pause       func(Interval) time.Duration
 		least, most time.Duration
-		fleet       int64
 	}{
-		"three beside idle connections": {5000, 3, usualPause, 0, 40 * ms, 0},
-		"one that floods":               {3, 1, func(Interval) time.Duration { return ms }, 0, 40 * ms, 0},
-		"half of the slots":             {420, 140, usualPause, 1600 * ms, 1700 * ms, 420},
-		"more than the slots":           {1000, 333, usualPause, 3000 * ms, IntervalMax.Duration(), 1000},
+		"three beside idle connections": {5000, 3, usualPause, 0, 40 * ms},
+		"one that floods":               {3, 1, func(Interval) time.Duration { return ms }, 0, 40 * ms},
+		"half of the slots":             {420, 140, usualPause, 1600 * ms, 1700 * ms},
+		"more than the slots":           {1000, 333, usualPause, 3000 * ms, IntervalMax.Duration()},
 	} {
 		p, _ := settle(test.connections, test.clients, test.pause)
-		if got := p.Interval().Duration(); got < test.least || got > test.most || p.Fleet() != test.fleet {
-			t.Errorf("%s: the interval is %v, and the fleet %d", name, got, p.Fleet())
+		if got := p.Interval().Duration(); got < test.least || got > test.most {
+			t.Errorf("%s: the interval is %v", name, got)
 		}
 	}
 }

@@ -26,7 +26,6 @@ type PutRequest struct {
 	Namespace []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Queue     string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	Job       *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	Digest    []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"` // only members of version 0.9.0 read it
 	// Instead of job. Each has the request ID followed by "#" and its index.
 	Jobs          []*Job `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -80,13 +79,6 @@ func (x *PutRequest) GetQueue() string {
 func (x *PutRequest) GetJob() *Job {
 	if x != nil {
 		return x.Job
-	}
-	return nil
-}
-
-func (x *PutRequest) GetDigest() []byte {
-	if x != nil {
-		return x.Digest
 	}
 	return nil
 }
@@ -188,8 +180,7 @@ type PutResponse struct {
 	Id            int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Duplicate     bool                   `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	Rejection     *Failure               `protobuf:"bytes,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
-	HasQuota      bool                   `protobuf:"varint,4,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"` // only for Put: the keys of jobs count against a quota
-	Results       []*PutResponse         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`                    // for PutRequest.jobs
+	Results       []*PutResponse         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"` // for PutRequest.jobs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,13 +234,6 @@ func (x *PutResponse) GetRejection() *Failure {
 		return x.Rejection
 	}
 	return nil
-}
-
-func (x *PutResponse) GetHasQuota() bool {
-	if x != nil {
-		return x.HasQuota
-	}
-	return false
 }
 
 func (x *PutResponse) GetResults() []*PutResponse {
@@ -1188,14 +1172,13 @@ var File_queue_proto protoreflect.FileDescriptor
 
 const file_queue_proto_rawDesc = "" +
 	"\n" +
-	"\vqueue.proto\x12\fkvorum.queue\"\xa4\x01\n" +
+	"\vqueue.proto\x12\fkvorum.queue\"\x92\x01\n" +
 	"\n" +
 	"PutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12#\n" +
-	"\x03job\x18\x03 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12\x16\n" +
-	"\x06digest\x18\x04 \x01(\fR\x06digest\x12%\n" +
-	"\x04jobs\x18\x05 \x03(\v2\x11.kvorum.queue.JobR\x04jobs\"\x95\x01\n" +
+	"\x03job\x18\x03 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12%\n" +
+	"\x04jobs\x18\x05 \x03(\v2\x11.kvorum.queue.JobR\x04jobsJ\x04\b\x04\x10\x05\"\x95\x01\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12\x1a\n" +
@@ -1203,13 +1186,12 @@ const file_queue_proto_rawDesc = "" +
 	"\n" +
 	"length_max\x18\x04 \x01(\x03R\tlengthMax\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x12\x17\n" +
-	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"\xc2\x01\n" +
+	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"\xab\x01\n" +
 	"\vPutResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x123\n" +
-	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\x12\x1b\n" +
-	"\thas_quota\x18\x04 \x01(\bR\bhasQuota\x123\n" +
-	"\aresults\x18\x05 \x03(\v2\x19.kvorum.queue.PutResponseR\aresults\"f\n" +
+	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\x123\n" +
+	"\aresults\x18\x05 \x03(\v2\x19.kvorum.queue.PutResponseR\aresultsJ\x04\b\x04\x10\x05\"f\n" +
 	"\aFailure\x12\x1f\n" +
 	"\vhttp_status\x18\x01 \x01(\x05R\n" +
 	"httpStatus\x12\x18\n" +
@@ -1280,10 +1262,9 @@ const file_queue_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\x03R\aseconds\x12\x16\n" +
 	"\x06random\x18\x03 \x01(\x03R\x06random\x12\x14\n" +
-	"\x05lease\x18\x04 \x01(\x03R\x05lease2\x8f\x03\n" +
+	"\x05lease\x18\x04 \x01(\x03R\x05lease2\xd3\x02\n" +
 	"\x06Queues\x12>\n" +
-	"\aEnqueue\x12\x18.kvorum.queue.PutRequest\x1a\x19.kvorum.queue.PutResponse\x12:\n" +
-	"\x03Put\x12\x18.kvorum.queue.PutRequest\x1a\x19.kvorum.queue.PutResponse\x12@\n" +
+	"\aEnqueue\x12\x18.kvorum.queue.PutRequest\x1a\x19.kvorum.queue.PutResponse\x12@\n" +
 	"\x05Claim\x12\x1a.kvorum.queue.ClaimRequest\x1a\x1b.kvorum.queue.ClaimResponse\x12=\n" +
 	"\x04Take\x12\x19.kvorum.queue.TakeRequest\x1a\x1a.kvorum.queue.TakeResponse\x12@\n" +
 	"\x05Renew\x12\x1a.kvorum.queue.RenewRequest\x1a\x1b.kvorum.queue.RenewResponse\x12F\n" +
@@ -1332,19 +1313,17 @@ var file_queue_proto_depIdxs = []int32{
 	1,  // 7: kvorum.queue.EnqueueCommand.job:type_name -> kvorum.queue.Job
 	16, // 8: kvorum.queue.ClaimCommand.claimants:type_name -> kvorum.queue.Claimant
 	0,  // 9: kvorum.queue.Queues.Enqueue:input_type -> kvorum.queue.PutRequest
-	0,  // 10: kvorum.queue.Queues.Put:input_type -> kvorum.queue.PutRequest
-	4,  // 11: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
-	8,  // 12: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
-	10, // 13: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
-	12, // 14: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
-	2,  // 15: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
-	2,  // 16: kvorum.queue.Queues.Put:output_type -> kvorum.queue.PutResponse
-	6,  // 17: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
-	9,  // 18: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
-	11, // 19: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
-	13, // 20: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
-	15, // [15:21] is the sub-list for method output_type
-	9,  // [9:15] is the sub-list for method input_type
+	4,  // 10: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
+	8,  // 11: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
+	10, // 12: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
+	12, // 13: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
+	2,  // 14: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
+	6,  // 15: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
+	9,  // 16: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
+	11, // 17: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
+	13, // 18: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
 	9,  // [9:9] is the sub-list for extension extendee
 	0,  // [0:9] is the sub-list for field type_name

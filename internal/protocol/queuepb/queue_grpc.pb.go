@@ -20,7 +20,6 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Queues_Enqueue_FullMethodName = "/kvorum.queue.Queues/Enqueue"
-	Queues_Put_FullMethodName     = "/kvorum.queue.Queues/Put"
 	Queues_Claim_FullMethodName   = "/kvorum.queue.Queues/Claim"
 	Queues_Take_FullMethodName    = "/kvorum.queue.Queues/Take"
 	Queues_Renew_FullMethodName   = "/kvorum.queue.Queues/Renew"
@@ -34,14 +33,12 @@ const (
 // Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
 //
 // The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
-// for Enqueue, Put and Claim below state format 11.
+// for an Enqueue whose request ID has the record of another kind of request.
 //
 // All durations are in nanoseconds. A proxy with a namespace sets the field of that name.
 type QueuesClient interface {
 	// Enqueue adds a job, or several in one Raft entry. It honors a request ID.
 	Enqueue(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
-	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
-	Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
 	// it needs no space, and only finds the record of that ID.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
@@ -65,16 +62,6 @@ func (c *queuesClient) Enqueue(ctx context.Context, in *PutRequest, opts ...grpc
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutResponse)
 	err := c.cc.Invoke(ctx, Queues_Enqueue_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *queuesClient) Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(PutResponse)
-	err := c.cc.Invoke(ctx, Queues_Put_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -128,14 +115,12 @@ func (c *queuesClient) Release(ctx context.Context, in *ReleaseRequest, opts ...
 // Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
 //
 // The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
-// for Enqueue, Put and Claim below state format 11.
+// for an Enqueue whose request ID has the record of another kind of request.
 //
 // All durations are in nanoseconds. A proxy with a namespace sets the field of that name.
 type QueuesServer interface {
 	// Enqueue adds a job, or several in one Raft entry. It honors a request ID.
 	Enqueue(context.Context, *PutRequest) (*PutResponse, error)
-	// Put is Enqueue for proxies of version 0.9.0. Later callers avoid it, because members of that version store a key for each call.
-	Put(context.Context, *PutRequest) (*PutResponse, error)
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
 	// it needs no space, and only finds the record of that ID.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
@@ -157,9 +142,6 @@ type UnimplementedQueuesServer struct{}
 
 func (UnimplementedQueuesServer) Enqueue(context.Context, *PutRequest) (*PutResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Enqueue not implemented")
-}
-func (UnimplementedQueuesServer) Put(context.Context, *PutRequest) (*PutResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Put not implemented")
 }
 func (UnimplementedQueuesServer) Claim(context.Context, *ClaimRequest) (*ClaimResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Claim not implemented")
@@ -208,24 +190,6 @@ func _Queues_Enqueue_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(QueuesServer).Enqueue(ctx, req.(*PutRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Queues_Put_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(PutRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(QueuesServer).Put(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Queues_Put_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(QueuesServer).Put(ctx, req.(*PutRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -312,10 +276,6 @@ var Queues_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Enqueue",
 			Handler:    _Queues_Enqueue_Handler,
-		},
-		{
-			MethodName: "Put",
-			Handler:    _Queues_Put_Handler,
 		},
 		{
 			MethodName: "Claim",

@@ -114,8 +114,7 @@ func (s *clientStream) passNextProgress() {
 // respondToHeartbeats gives each client its part of a member's response, which may be nil.
 func (w *Watches) respondToHeartbeats(batch []clientHeartbeat, r *heartbeatpb.Response) {
 	if r.Confirms() {
-		own := w.options.Pacer.Offer()
-		r.Clients, r.IntervalMs = max(r.Clients, own.Clients), max(r.IntervalMs, own.IntervalMs)
+		r.IntervalMs = max(r.IntervalMs, w.options.Pacer.Offer().IntervalMs)
 	} else {
 		r = &heartbeatpb.Response{Declined: true}
 	}

@@ -19,9 +19,5 @@ func NewPacer(connections func() int64, members func() *heartbeatpb.Offer) *Pace
 
 // Offer returns the current pace.
 func (p *Pacer) Offer() *heartbeatpb.Offer {
-	members := p.members()
-	return &heartbeatpb.Offer{
-		Clients:    max(p.Fleet(), members.GetClients()),
-		IntervalMs: max(p.Interval(), pace.IntervalOf(members)).Milliseconds(),
-	}
+	return &heartbeatpb.Offer{IntervalMs: max(p.Interval(), pace.IntervalOf(p.members())).Milliseconds()}
 }

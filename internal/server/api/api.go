@@ -228,13 +228,12 @@ func New(o Options, backend Backend) *API {
 		a.logins.Tokens, tokens = o.JWT, o.JWT
 	} else {
 		keys := func() []state.TokenKey { return backend.View().Users().TokenKeys() }
-		signed := login.NewSigned(o.Requests.AuthTokenTTL, keys, func() (ahead []time.Duration) {
+		signed := login.NewSigned(o.Requests.AuthTokenTTL, keys, a.publishTokenKey, func() (ahead []time.Duration) {
 			for _, p := range backend.Traffic().Peers {
 				ahead = append(ahead, p.ClockAhead)
 			}
 			return ahead
 		})
-		signed.UsePublicKeys(func() bool { return backend.View().SupportsPublicTokenKeys() }, a.publishTokenKey)
 		a.signed, a.logins.Tokens, tokens = signed, signed, signed
 		backend.Handle(callTokenUses, a.handleTokenUses)
 	}

@@ -25,7 +25,6 @@ func (a ahead) Traffic() memberinfo.Traffic {
 func TestAuth_TokenOfMemberWithOtherClock(t *testing.T) {
 	const difference = 400 * time.Second // more than a token is valid
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	auth, ctx := pb.NewAuthClient(m.conn), t.Context()
 	for _, change := range []func() error{
 		func() error { _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "root"}); return err },

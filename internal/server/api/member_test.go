@@ -47,9 +47,11 @@ func requests(change func(*config.Requests)) config.Requests {
 
 var fastLogins = requests(func(r *config.Requests) { r.BcryptCost = 4 })
 
-func newMember(t testing.TB, o Options) *member {
+func newMember(t testing.TB, o Options) *member { return newMemberOf(t, o, newSequencer(t)) }
+
+func newMemberOf(t testing.TB, o Options, s *sequencer) *member {
 	t.Helper()
-	m := &member{sequencer: newSequencer(t), options: o}
+	m := &member{sequencer: s, options: o}
 	if o.Metrics == nil {
 		o.Metrics = new(metric.Registry)
 	}
@@ -68,25 +70,6 @@ func newMember(t testing.TB, o Options) *member {
 	t.Cleanup(web.Close)
 	m.url = web.URL
 	return m
-}
-
-// raiseFormat raises the format of the state to the newest one, as the leader does.
-func (s *sequencer) raiseFormat(t *testing.T) {
-	t.Helper()
-	for format := s.View().Format + 1; format <= state.Format; format++ {
-		var members []state.MemberID
-		for _, m := range s.View().Members() {
-			members = append(members, m.ID)
-		}
-		command, err := state.Command{Kind: state.RaiseFormat, Principal: state.Cluster,
-			Encoded: state.FormatRequest{Format: format, Members: members}.Append(nil)}.Append(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if out, err := s.Propose(t.Context(), command); err != nil || out.Refusal != nil {
-			t.Fatal(out.Refusal, err)
-		}
-	}
 }
 
 // load applies requests of one kind in a single batch. With the tag invariants, each batch checks the whole store, so
@@ -149,7 +132,9 @@ type sequencer struct {
 	}
 }
 
-func newSequencer(t testing.TB) *sequencer {
+func newSequencer(t testing.TB) *sequencer { return newSequencerIn(t, state.Format) }
+
+func newSequencerIn(t testing.TB, format uint32) *sequencer {
 	t.Helper()
 	machine, err := state.Open(state.Options{Memory: state.NewMemory()})
 	if err != nil {
@@ -161,7 +146,7 @@ func newSequencer(t testing.TB) *sequencer {
 		}
 	})
 	err = machine.Bootstrap(state.Genesis{
-		Cluster: 0xc1, Index: 1, Term: 1,
+		Cluster: 0xc1, Format: format, Index: 1, Term: 1,
 		Members: []state.Member{{ID: self, PeerURLs: []string{"http://127.0.0.1:2380"}, Name: "m", ClientURLs: []string{"http://127.0.0.1:2379"}}},
 	})
 	if err != nil {

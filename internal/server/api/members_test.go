@@ -87,7 +87,7 @@ func TestMemberChanges(t *testing.T) {
 
 func command(t *testing.T, kind state.Kind, req *pb.Member) []byte {
 	t.Helper()
-	b, err := state.Command{Kind: kind, Request: req}.Append(nil)
+	b, err := state.Command{Kind: kind, Principal: state.Cluster, Request: req}.Append(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,6 @@ import (
 // The range of a single key can be granted in two ways.
 func TestRole_ShowsPermissionAsGranted(t *testing.T) {
 	m := newMember(t, Options{})
-	m.raiseFormat(t)
 	auth, ctx := pb.NewAuthClient(m.conn), t.Context()
 	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"}); err != nil {
 		t.Fatal(err)

@@ -134,7 +134,6 @@ func TestPrincipal_MembersAreChangedAsOfAnUpToDateView(t *testing.T) {
 		&commandpb.AuthChange{Op: commandpb.AuthChange_ENABLE},
 	)
 	l := &late{sequencer: newSequencer(t)}
-	l.raiseFormat(t)
 	cluster := pb.NewClusterClient(serve(t, New(Options{Requests: requests(func(r *config.Requests) { r.QuotaBackendBytes = 1 << 20 })}, l)))
 	ctx := t.Context()
 	for name, change := range map[string]func() error{

@@ -3,29 +3,18 @@ package api
 import (
 	"context"
 	"iter"
-	"sort"
-	"strings"
 
 	"github.com/kvorum/kvorum/internal/feature/queue"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/api/gate"
-	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
 // queueMember implements queue.Member.
 type queueMember struct {
 	*API
 	writes *gate.QueueWrites
-}
-
-func (m queueMember) HasCommands(ctx context.Context) bool {
-	supports := func() bool { return m.backend.View().Supports(queueplan.EnqueueKind) }
-	// Another member may have raised the format, and executed an earlier attempt with the ID.
-	id, _ := rpc.Header(ctx, requestid.Header)
-	return supports() || (requestid.Chosen(id) && m.gate.Auth.CatchUp(ctx) && supports())
 }
 
 func (m queueMember) Enqueue(ctx context.Context, all []*queue.Submission, isBatch bool) error {
@@ -69,12 +58,6 @@ func (m queueMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queue
 
 func (m queueMember) IsRepetition(ctx context.Context, c *queuepb.ClaimCommand) bool {
 	return m.writes.IsRepetition(ctx, claimCommand(c))
-}
-
-func (m queueMember) HasQuota(key string) bool {
-	quotas := m.backend.View().Quotas() // they do not overlap
-	after := sort.Search(len(quotas), func(i int) bool { return quotas[i].Prefix > key })
-	return after > 0 && strings.HasPrefix(key, quotas[after-1].Prefix)
 }
 
 func (m queueMember) LeaseEpoch() queue.LeaseEpoch {

@@ -251,9 +251,7 @@ func TestAlarm_RefusesUnknownMembers(t *testing.T) {
 		alarm pb.AlarmType
 		want  *fault.Fault
 	}{
-		{0, pb.AlarmType_NOSPACE, fault.MemberNotFound},
 		{self + 1, pb.AlarmType_CORRUPT, fault.MemberNotFound},
-		{self + 1, pb.AlarmType_NOSPACE, fault.MemberNotFound},
 		{self, 7, fault.Malformed},
 		{self, -1, fault.Malformed},
 	} {
@@ -550,19 +548,26 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
-// Users and roles exist as soon as all members support them.
-func TestAuth_NeedsNewMembers(t *testing.T) {
-	m := newMember(t, Options{RequestTimeout: 50 * time.Millisecond})
+// No kind needs more than state.ServingFormat yet, so users, which format 3 has added, stand in for the next one.
+func TestWrite_NeedsTheFormatOfItsKind(t *testing.T) {
+	m := newMemberOf(t, Options{RequestTimeout: 50 * time.Millisecond}, newSequencerIn(t, 2))
 	add := func(name string) error {
 		_, err := pb.NewAuthClient(m.conn).UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}})
 		return err
 	}
 	if s := status.Convert(add("a")); s.Code() != codes.FailedPrecondition || !strings.HasSuffix(s.Message(), "upgrade all members first") {
-		t.Errorf("in the first format: %v", s)
+		t.Errorf("in the format before: %v", s)
 	}
-	m.raiseFormat(t)
+	raise := state.FormatRequest{Format: 3, Members: []state.MemberID{self}}
+	command, err := state.Command{Kind: state.RaiseFormat, Principal: state.Cluster, Encoded: raise.Append(nil)}.Append(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out, err := m.Propose(t.Context(), command); err != nil || out.Refusal != nil {
+		t.Fatal(out.Refusal, err)
+	}
 	if err := add("a"); err != nil {
-		t.Errorf("in the newest format: %v", err)
+		t.Errorf("after the raise: %v", err)
 	}
 }
 
@@ -582,7 +587,6 @@ func TestDowngrade_LowersTheVersionThatClientsSee(t *testing.T) {
 			t.Errorf("got %v, %v", s, err)
 		}
 	}
-	m.raiseFormat(t)
 	downgrade(pb.DowngradeRequest_ENABLE, "3.6", nil)
 	sees("3.6.0", true)
 	downgrade(pb.DowngradeRequest_VALIDATE, "3.5", fault.DowngradeInProgress)

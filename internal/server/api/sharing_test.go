@@ -71,7 +71,6 @@ func TestLogin_DoesNotWaitForALongApply(t *testing.T) {
 	busy, becomeBusy := context.WithCancel(ctx)
 	defer becomeBusy()
 	backend := applying{newSequencer(t), busy}
-	backend.raiseFormat(t)
 	auth := pb.NewAuthClient(serve(t, New(Options{Requests: fastLogins}, backend)))
 	_, addErr := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "right"})
 	_, grantErr := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})

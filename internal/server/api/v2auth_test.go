@@ -78,7 +78,6 @@ func message(text string) string { return `{"message":"` + text + `"}` }
 // The responses are those of etcd 3.4.
 func TestV2Auth_Users(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	const users, alice = "/v2/auth/users", "/v2/auth/users/alice"
 	m.steps(t, []v2Step{
 		{"", "GET", users, "", 200, `{"users":null}`},
@@ -115,7 +114,6 @@ func TestV2Auth_Users(t *testing.T) {
 
 func TestV2Auth_Roles(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	const roles, r1 = "/v2/auth/roles", "/v2/auth/roles/r1"
 	m.steps(t, []v2Step{
 		{"", "GET", roles, "", 200, `{"roles":[` + rootRoleJSON + `]}`},
@@ -146,7 +144,6 @@ func TestV2Auth_Roles(t *testing.T) {
 // Enabling leaves the keys open until the permissions of guests are revoked.
 func TestV2Auth_Enable(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	const enable, root = "/v2/auth/enable", "root:pw:with:colons"
 	m.steps(t, []v2Step{
 		{"", "GET", enable, "", 200, `{"enabled":false}`},
@@ -216,7 +213,6 @@ func secureV2(t *testing.T, m *member) {
 // The path counts as it was sent, and so does all that the response contains.
 func TestV2Auth_Keys(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	secureV2(t, m)
 	for _, c := range []struct {
 		method, path, form string
@@ -267,7 +263,6 @@ func TestV2Auth_Keys(t *testing.T) {
 // A right for what is below a directory does not include a file in its place.
 func TestV2Auth_FileInPlaceOfDirectory(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	secureV2(t, m)
 	for _, s := range []v2Step{
 		{"root:pw", "DELETE", "/v2/keys/a?recursive=true", "", 200, ""},
@@ -287,7 +282,6 @@ func TestV2Auth_FileInPlaceOfDirectory(t *testing.T) {
 // Wrong credentials do not become those of a guest.
 func TestV2Auth_Credentials(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	secureV2(t, m)
 	if status, body := m.basic(t, "root:pw", "PUT", "/v2/auth/roles/guest", `{"role":"guest","grant":{"kv":{"read":["/other"]}}}`); status != 200 {
 		t.Fatal(status, body)
@@ -325,7 +319,6 @@ func TestV2Auth_Credentials(t *testing.T) {
 // Both APIs show the same users, and a role guest of the v3 API opens nothing.
 func TestV2Auth_SharesUsersWithV3(t *testing.T) {
 	m := newMember(t, Options{Requests: fastLogins})
-	m.raiseFormat(t)
 	ctx, auth := t.Context(), pb.NewAuthClient(m.conn)
 	for _, err := range []error{
 		second(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "pw"})),

@@ -214,11 +214,6 @@ func (j *joiner) requestFrom(ctx context.Context, address string) (added memberI
 		path = replicaPath
 	}
 	_, body, err := exchange(ctx, j.DialPeer, address, http.MethodPost, path, j.request)
-	var response *statusError
-	if path != memberPath && errors.As(err, &response) && response.code == http.StatusNotFound {
-		return added, &statusError{http.StatusServiceUnavailable,
-			fmt.Sprintf("%s runs a version that does not support %s: upgrade all members", address, path[1:])}
-	}
 	if err == nil {
 		err = json.Unmarshal(body, &added)
 	}

@@ -131,12 +131,10 @@ func (s *Survey) ask(ctx context.Context, m memberInfo) (found Surveyed) {
 		one, cancel := context.WithTimeout(ctx, ownTimeout)
 		_, body, err := exchange(one, dial, address, http.MethodGet, rotationPath, nil)
 		cancel()
-		switch rejected := (*statusError)(nil); {
+		switch {
 		case err == nil:
 			found.address, found.Err = address, json.Unmarshal(body, &found.RotationStatus)
 			return found
-		case errors.As(err, &rejected) && rejected.code == http.StatusNotFound:
-			err = errors.New("it runs a version that cannot rotate the CA: upgrade it")
 		case errors.As(err, new(tls.RecordHeaderError)) && strings.HasPrefix(address, "http:"):
 			err = errClearText
 		default:

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/system/certificate"
-	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A witness gets two certificates from the members. The first has no member ID, and lets it ask to be added. The
@@ -30,10 +28,6 @@ type witnessRequest struct {
 	PeerURLs  []string `json:"peerURLs,omitempty"` // the URLs with which the witness joins
 	PublicKey []byte   `json:"publicKey"`          // PKIX
 }
-
-// ErrNoWitnessCertificates means that a member of the cluster may run a version whose witnesses need the key of the CA.
-var ErrNoWitnessCertificates = errors.New("the cluster does not issue certificates to witnesses until all members " +
-	"run this version without --hold-format")
 
 // CertifyWitness gets a certificate for the witness with an ID, or for one that is about to join with peer URLs, and
 // stores it in o.Dir. It tries the certificate there first, and then o.Token if it is set. Unless retry is set, it
@@ -68,9 +62,6 @@ func CertifyWitness(ctx context.Context, o EnrollOptions, id uint64, peerURLs []
 		response, err = o.retry(ctx, attempt)
 	} else {
 		response, err = attempt()
-	}
-	if rejected := (*statusError)(nil); errors.As(err, &rejected) && rejected.code == http.StatusNotFound {
-		return ErrNoWitnessCertificates
 	}
 	var grant certificate.WitnessGrant
 	if err == nil {
@@ -121,10 +112,6 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 	if rejected == nil {
 		m, rejected = o.witnessFor(r, q, ca)
 	}
-	supported := func() bool { return o.View().SupportsWitnessCertificates() }
-	if rejected == nil && !pause.Until(r.Context(), formatInterval, formatTimeout, supported) {
-		rejected = &statusError{http.StatusNotFound, ErrNoWitnessCertificates.Error()}
-	}
 	if rejected != nil {
 		http.Error(w, rejected.text, rejected.code)
 		return
@@ -137,13 +124,6 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 	o.Logger.Info("issued a certificate to a witness", "member-id", fmt.Sprintf("%x", m.ID), "remote", r.RemoteAddr)
 	_ = json.NewEncoder(w).Encode(grant) // fails only if the client is gone
 }
-
-// certifyWitness waits up to formatTimeout for a data format that supports witness certificates, because a new cluster
-// takes a moment to upgrade to it.
-const (
-	formatInterval = 20 * time.Millisecond
-	formatTimeout  = 3 * time.Second
-)
 
 const tokenAdvice = ": run the command that 'kvorum join-token --rejoin' prints on a member"
 

@@ -28,9 +28,6 @@ type Checked struct {
 	V2Keys           bool // The store of the v2 API has keys.
 	V2Authentication bool // The v2 API requires passwords.
 
-	// EarlierMembers names the swapped members whose version makes a takeover keep the previous data format.
-	EarlierMembers []string
-
 	Problems []string // what prevents the conversion, as sentences
 }
 
@@ -87,7 +84,7 @@ func check(ctx context.Context, o Options, settings *config.Server, dial DialFun
 	c.addProblem(s.checkName(settings))
 	c.addProblem(s.checkContent(settings, r))
 	if dial != nil {
-		c.addProblem(s.checkVoters(ctx, o, dial, &c))
+		c.addProblem(s.checkVoters(ctx, o, dial))
 	}
 	if !s.members.has(s.log.Member) {
 		c.Problems = append(c.Problems, "This member was removed, or has not received the data of its cluster yet.")
@@ -105,8 +102,8 @@ func check(ctx context.Context, o Options, settings *config.Server, dial DialFun
 }
 
 // checkVoters returns an error unless this member may join a takeover, or all other voters respond and most confirm its
-// keys. It sets c.EarlierMembers.
-func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc, c *Checked) error {
+// keys.
+func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc) error {
 	others := newSurvey(ctx, dial, s.log.Cluster, s.log.Member)
 	others.add(s.otherVoters())
 	for !others.complete() && ctx.Err() == nil {
@@ -117,11 +114,7 @@ func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc, c *C
 		return s.checkJoin(o.From, running[0])
 	}
 	for _, m := range s.otherVoters() {
-		r, responds := others.find(m)
-		if r.program == swappedMember && isEarliest(r.report) {
-			c.EarlierMembers = append(c.EarlierMembers, m.label())
-		}
-		if !responds {
+		if _, responds := others.find(m); !responds {
 			return fmt.Errorf("voter %s cannot be reached (%s). Start it, or correct the peer certificates", m.label(),
 				cmp.Or(strings.Join(others.failures(), "; "), "it is starting, or belongs to another cluster"))
 		}

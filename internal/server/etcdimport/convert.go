@@ -87,15 +87,12 @@ type conversion struct {
 	source *source
 	read   Options // how source is read
 
-	// holdsFormat is set if a swapped member holds the data format, or could not read takeoverFormat.
-	holdsFormat bool
-
 	phase      currentPhase
 	stopProbes func() // may be called repeatedly
 }
 
 func newConversion(o ConvertOptions, files *bootstrap.Conversion) *conversion {
-	c := &conversion{ConvertOptions: o, files: files, holdsFormat: o.Settings.HoldFormat, stopProbes: func() {}}
+	c := &conversion{ConvertOptions: o, files: files, stopProbes: func() {}}
 	var notified atomic.Int64 // in Unix nanoseconds
 	c.Progress = func() {
 		if now := time.Now(); o.Progress != nil && now.Sub(time.Unix(0, notified.Load())).Abs() >= progressInterval {
@@ -204,9 +201,7 @@ func (s *source) isOnlyVoter() bool {
 func (c *conversion) stage(ctx context.Context, members []etcdMember) error {
 	r := c.rehearse(ctx)
 	defer r.stop()
-	e := c.source.ownEnding(members)
-	e.holdsFormat = c.holdsFormat
-	if err := r.finish(e); err != nil {
+	if err := r.finish(c.source.ownEnding(members)); err != nil {
 		return err
 	}
 	return c.checkRoomToRun()

@@ -31,7 +31,7 @@ type entriesRequest struct {
 	After lineage.EtcdPosition `json:"after"` // Its term is 0 if it is unknown.
 	Last  lineage.EtcdPosition `json:"last"`
 
-	// Verifies promises that the result is compared with the database. Version 0.6.0 does not, and gets no entries.
+	// Verifies promises that the result is compared with the database. Version 0.11.0 sends no entries without it.
 	Verifies bool `json:"verifies"`
 }
 
@@ -44,7 +44,7 @@ func (s *source) serveEntries(w http.ResponseWriter, r *http.Request) {
 	term := s.log.TermAt(q.After.Index)
 	diverged := term != 0 && q.After.Term != 0 && term != q.After.Term
 	available := q.After.Index == q.Last.Index || (s.log.Has(q.After.Index+1) && s.log.Has(q.Last.Index))
-	if q.Last != s.position(s.log.Last()) || diverged || !available || !q.Verifies {
+	if q.Last != s.position(s.log.Last()) || diverged || !available {
 		http.Error(w, "these entries are not available", http.StatusGone)
 		return
 	}

@@ -250,7 +250,7 @@ func (c *comparisons) update(others *survey, voters []etcdMember, own hasher) (c
 	for _, m := range voters {
 		r, responds := others.find(m)
 		result, started := c.pending[m.ID]
-		if responds && !started && r.servesHashes() {
+		if responds && !started {
 			if r.program == etcd && hashing {
 				complete = false
 				continue
@@ -296,7 +296,7 @@ func (c *comparisons) narrow(others *survey, own hasher) (started bool) {
 	for _, one := range c.results {
 		differsLater := one.err == nil && !one.Equal && one.Revision > agreed
 		r, responds := others.find(one.member)
-		if differsLater && c.narrowed[one.member.ID] != agreed && responds && r.program != etcd && r.servesHashes() {
+		if differsLater && c.narrowed[one.member.ID] != agreed && responds && r.program != etcd {
 			c.narrowed[one.member.ID], started = agreed, true
 			c.start(others, one.member, r, own)
 		}

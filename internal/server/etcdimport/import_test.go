@@ -109,8 +109,8 @@ func TestRun_HoldsTheFormat(t *testing.T) {
 	m, err := state.Open(state.Options{Dir: filepath.Join(o.To, "table")})
 	must(t, err)
 	defer m.Close()
-	if format := m.View().Format; format != 9 {
-		t.Errorf("got format %d, want that of version 0.5.0", format)
+	if format := m.View().Format; format != state.ServingFormat {
+		t.Errorf("got format %d, want %d", format, state.ServingFormat)
 	}
 }
 

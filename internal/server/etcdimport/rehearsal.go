@@ -41,8 +41,7 @@ type ending struct {
 	term    uint64                          // No etcd leader has had a later term.
 	members []etcdMember
 
-	holdsFormat bool
-	database    *ownerDatabase // nil unless the log is another member's
+	database *ownerDatabase // nil unless the log is another member's
 }
 
 // rehearse starts a rehearsal. The caller must stop it.
@@ -153,10 +152,6 @@ func (s *source) ownEnding(members []etcdMember) ending {
 	}
 }
 
-// takeoverFormat is the data format of a converted cluster. Each member converts its own data, perhaps with another version, and all
-// must get the same state, so this never changes. The leader raises the format afterwards.
-const takeoverFormat = 10
-
 // complete applies the last entries, and writes the first state of the cluster. Its term and index continue etcd's,
 // because clients such as Patroni reject lower ones from the same cluster.
 func (c *conversion) complete(ctx context.Context, r *replay, e ending) error {
@@ -176,11 +171,8 @@ func (c *conversion) complete(ctx context.Context, r *replay, e ending) error {
 	if err != nil {
 		return err
 	}
-	r.loader.HoldFormat()
+	r.loader.HoldFormat() // members that are swapped later may run the previous release
 	first := genesis(c.source.log.Cluster, e.members)
-	if !e.holdsFormat {
-		first.Format = takeoverFormat
-	}
 	first.Index, first.Term = state.Index(e.last.GenesisIndex()), state.Term(max(e.term, e.last.Term)+1)
 	s, err := c.source.finish(r, first)
 	if err != nil {

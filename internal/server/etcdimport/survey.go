@@ -61,13 +61,6 @@ type response struct {
 	err     error             // why nothing responds, if that is known
 }
 
-// isEarliest reports whether a report is from version 0.5.0, which sends no current term. That version serves no
-// hashes, and does not support the newest data format.
-func isEarliest(r takeover.Report) bool { return r.CurrentTerm == 0 }
-
-// servesHashes reports whether the member responds at hashPath.
-func (r response) servesHashes() bool { return r.program == etcd || !isEarliest(r.report) }
-
 // survey polls the peer URLs of the other members, and of all members that those list. Only one goroutine may call
 // its methods.
 type survey struct {

@@ -82,7 +82,6 @@ func (s *swap) loadReport() (err error) {
 		}
 	}
 	own.Fenced, own.Supports, err = s.files.Fenced()
-	own.HoldsFormat = s.Settings.HoldFormat
 	s.report.Store(own)
 	return err
 }
@@ -131,7 +130,6 @@ func (s *swap) step(ctx context.Context) (done bool, err error) {
 	if running := s.others.running(); len(running) > 0 {
 		return s.join(running)
 	}
-	s.checkFormats()
 	s.checkRehearsal()
 	if voters := s.others.etcdQuorum(); len(voters) > 0 {
 		return false, s.forward(ctx, voters)
@@ -159,17 +157,6 @@ func (s *swap) step(ctx context.Context) (done bool, err error) {
 		return true, s.takeOver(ctx)
 	}
 	return false, nil
-}
-
-// checkFormats notices a swapped member for which a takeover must not use the newest data format.
-func (s *swap) checkFormats() {
-	for _, r := range s.others.reports() {
-		if !s.holdsFormat && (r.HoldsFormat || isEarliest(r)) {
-			s.holdsFormat = true
-			s.Logger.Info("a takeover will keep the previous data format, because another member runs an earlier "+
-				"version or has --hold-format", "member", s.name(r.Member))
-		}
-	}
 }
 
 // forward is the step while etcd has a quorum. Any problem is fatal then, so that an installer stops in time.
@@ -262,7 +249,6 @@ func (s *swap) finish(e ending) error {
 	for _, r := range append(s.others.reports(), *s.report.Load()) {
 		e.term = max(e.term, r.CurrentTerm)
 	}
-	e.holdsFormat = s.holdsFormat
 	err := s.rehearsal.Load().finish(e)
 	s.staged = err == nil
 	s.others.forget()
@@ -313,7 +299,7 @@ func (s *swap) fenced(supports uint64) {
 		"rollback", s.rollbackCommand())
 }
 
-// takeOver makes sure that the files of the winner are staged. Version 0.5.0 did not keep them across a restart.
+// takeOver makes sure that the files of the winner are staged.
 func (s *swap) takeOver(ctx context.Context) error {
 	switch {
 	case s.staged:

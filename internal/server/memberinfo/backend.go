@@ -37,7 +37,7 @@ type Status struct {
 	// Recovery is nil once the member may serve its state after a start. Until then it is a
 	// channel that is closed when this field or Isolated changes.
 	Recovery <-chan struct{}
-	Isolated bool // the member has never had data and finds no leader
+	Isolated bool // the member has never had data and finds no leader, or no leader raises its format
 }
 
 // Change assigns a member a new role in the cluster.

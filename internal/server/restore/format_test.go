@@ -32,7 +32,7 @@ func emptyEtcdFile(t *testing.T) string {
 func TestRestore_HoldsTheFormatOfItsSource(t *testing.T) {
 	t.Parallel()
 	// A file of etcd has no format, so holding selects the oldest that a restore can write.
-	for hold, want := range map[bool]uint32{true: 9, false: state.Format} {
+	for hold, want := range map[bool]uint32{true: state.ServingFormat, false: state.Format} {
 		source := options(t, emptyEtcdFile(t))
 		source.HoldFormat, source.SkipHashCheck = hold, true
 		must(t, restore.Run(t.Context(), source))
@@ -46,7 +46,7 @@ func TestRestore_HoldsTheFormatOfItsSource(t *testing.T) {
 		_, err := restore.FromArchive(t.Context(), archived)
 		must(t, err)
 		must(t, restore.Run(t.Context(), o))
-		must(t, restore.Recover(t.Context(), restore.RecoverOptions{From: source.DataDir, DataDir: recovered, HoldFormat: true, Progress: o.Progress}))
+		must(t, restore.Recover(t.Context(), restore.RecoverOptions{From: source.DataDir, DataDir: recovered, Progress: o.Progress}))
 		for name, dir := range map[string]string{"archived": archived.DataDir, "restored": o.DataDir, "recovered": recovered} {
 			if got := formatOf(t, dir); got != want {
 				t.Errorf("the %s directory has format %d, want %d", name, got, want)

@@ -156,9 +156,6 @@ type RecoverOptions struct {
 	// BumpRevision is as in ArchiveOptions.
 	BumpRevision uint64
 
-	// HoldFormat has no effect: the new cluster always starts with the data format of From.
-	HoldFormat bool
-
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
 }

@@ -330,12 +330,8 @@ func hasKeys(view *state.View, id state.LeaseID) bool {
 // etcd 3.4 does not say whether they have changed, so they are read only if unknown is set.
 func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, unknown bool) error {
 	enabled, revision, ok, err := src.users(ctx)
-	view := f.member.View()
-	now, withRecords := view.Users(), view.SupportsAdminRecords()
+	now := f.member.View().Users()
 	same := enabled == now.Enabled() && max(1, revision) == uint64(now.Revision())
-	if withRecords && revision > 1 && f.lacksRecords.Load() {
-		same = false
-	}
 	if err != nil || (!ok && !unknown) || (ok && same) {
 		return err
 	}
@@ -349,10 +345,7 @@ func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, 
 		return err
 	}
 	p.next.After = 0 // keys may change meanwhile
-	if err = p.propose(); err == nil && withRecords {
-		f.lacksRecords.Store(false)
-	}
-	return err
+	return p.propose()
 }
 
 // syncCompaction compacts the history as far as the source has. No call returns the source's compacted revision, so it

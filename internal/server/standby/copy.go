@@ -50,7 +50,6 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 	if err := c.propose(); err != nil {
 		return err
 	}
-	withRecords := f.member.View().SupportsAdminRecords()
 	if err := etcdsnapshot.Load(ctx, content, &c); err != nil {
 		return err
 	}
@@ -58,10 +57,7 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 		return errOldSnapshot
 	}
 	c.next.Revision, c.next.Compacted, c.next.Complete = int64(c.reached), compacted, true
-	if err = c.propose(); err == nil && withRecords {
-		f.lacksRecords.Store(false)
-	}
-	return err
+	return c.propose()
 }
 
 // copying receives the content of a snapshot (etcdsnapshot.Target) and proposes what is newer than the

@@ -68,9 +68,6 @@ type Follower struct {
 
 	dialer atomic.Pointer[resolve.Dialer] // for the network of the server; set by Run
 
-	// lacksRecords is set while the users may have been copied in a format without administrative records.
-	lacksRecords atomic.Bool
-
 	mu struct {
 		sync.Mutex
 		term           state.Term // the term in which Run follows the source, or 0
@@ -86,7 +83,6 @@ func New(o Options, m Member) *Follower {
 		o.NewClient = clientv3.New
 	}
 	f := &Follower{o: o, member: m}
-	f.lacksRecords.Store(!m.View().SupportsAdminRecords())
 	f.registerMetrics(o.Metrics)
 	return f
 }
@@ -194,14 +190,8 @@ func (f *Follower) session(ctx context.Context, term state.Term, behind bool) er
 	return g.Wait()
 }
 
-// ready waits until the state supports following, and is up to date.
+// ready waits until the state is up to date.
 func (f *Follower) ready(ctx context.Context) error {
-	for !f.member.View().Supports(state.FollowSource) {
-		pause.For(ctx, 20*time.Millisecond)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
 	if err := f.member.Barrier(ctx); err != nil {
 		return err
 	}

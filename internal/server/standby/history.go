@@ -28,7 +28,7 @@ func (s *source) lineage(ctx context.Context) lineage.Lineage {
 func (f *Follower) checkHistory(ctx context.Context, src *source) error {
 	now, view := src.lineage(ctx), f.member.View()
 	followed := view.FollowedHistory
-	if now.ID.IsZero() || now.ID == followed || !view.Supports(state.FollowHistory) {
+	if now.ID.IsZero() || now.ID == followed {
 		return nil
 	}
 	copied := lineage.Copy{Lineage: lineage.Lineage{ID: followed}, Revision: int64(view.Revision)}

@@ -65,9 +65,6 @@ type Report struct {
 	// Abstains is set if the log may lack entries that the member has acknowledged.
 	Abstains bool `json:"abstains,omitempty"`
 
-	// HoldsFormat is set if the member has --hold-format.
-	HoldsFormat bool `json:"holds_format,omitempty"`
-
 	// Fenced is set if etcd can no longer start on the log. It is durable, and only a rollback clears it.
 	Fenced bool `json:"fenced,omitempty"`
 

@@ -66,11 +66,6 @@ def enqueue_all(transport: Transport, queue: str, given: Iterable[bytes | str | 
     return results
 
 
-def _lacks_route(error: Error) -> bool:
-    """A proxy with a namespace responds to an unknown path with status 403."""
-    return error.status in (404, 405) or (error.status == 403 and "does not serve this path" in str(error))
-
-
 class _Sender:
     """Sends each request once the outcome of the previous one is known, so that the jobs keep their order."""
 
@@ -81,7 +76,6 @@ class _Sender:
         self._path = path
         self._jobs = jobs
         self._prefix = uuid.uuid4().hex
-        self._batches = True  # until a server of an earlier version has lacked their route
 
     def run(self) -> None:
         while len(self.results) < len(self._jobs):
@@ -89,9 +83,6 @@ class _Sender:
             try:
                 self._send(indexes)
             except Error as error:
-                if self._batches and _lacks_route(error):
-                    self._batches = False
-                    continue
                 self.status = error.status
                 self.results += [Enqueued("uncertain" if is_uncertain(error) else "refused", None, str(error))] * len(indexes)
                 break
@@ -100,20 +91,14 @@ class _Sender:
 
     def _next_request(self) -> Iterator[int]:
         first, size = len(self.results), 0
-        for index in range(first, min(len(self._jobs), first + (_JOBS_MAX if self._batches else 1))):
+        for index in range(first, min(len(self._jobs), first + _JOBS_MAX)):
             size += len(self._jobs[index].body)
             if size <= _BYTES_MAX:
                 yield index
 
     def _send(self, indexes: list[int]) -> None:
-        if self._batches:
-            request = json.dumps({"jobs": [self._fields(index) for index in indexes]})
-            results = json.loads(self._transport.send("POST", self._path + "/jobs", None, request).body)["results"]
-        else:
-            job, (key, key_ttl) = self._jobs[indexes[0]], self._identity(indexes[0])
-            query = {"delay": job.delay, "attempts": job.attempts, "id": key, "id_ttl": key_ttl}
-            added = json.loads(self._transport.send("POST", self._path, query, job.body).body)
-            results = [{"status": "duplicate" if added["duplicate"] else "added", "id": added["id"]}]
+        request = json.dumps({"jobs": [self._fields(index) for index in indexes]})
+        results = json.loads(self._transport.send("POST", self._path + "/jobs", None, request).body)["results"]
         for index, result in zip(indexes, results, strict=False):  # the next request has the jobs without a result
             is_repeated = result["status"] == "duplicate" and self._jobs[index].id is None
             self.results.append(Enqueued("added" if is_repeated else result["status"], result.get("id"), result.get("error")))

@@ -38,7 +38,7 @@ type diagnosis struct {
 
 // finding is a problem with its remedy.
 type finding struct {
-	ID       string   `json:"id"` // stable, for scripts; empty if the member has an older version
+	ID       string   `json:"id"` // stable, for scripts
 	Level    string   `json:"level"`
 	Title    string   `json:"title"`
 	Text     string   `json:"text"`

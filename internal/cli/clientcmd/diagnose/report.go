@@ -41,9 +41,6 @@ func getReport(ctx context.Context, a *cli.App, cfg clientv3.Config) (r report, 
 	r.asked = time.Now()
 	err = getFrom(ctx, a, cfg, "cluster", &r.Cluster)
 	r.answered = time.Now()
-	if r.Time.IsZero() {
-		r.Time.Time = r.answered // older versions do not report their time
-	}
 	return r, err
 }
 

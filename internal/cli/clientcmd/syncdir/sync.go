@@ -63,7 +63,6 @@ type options struct {
 	healthWait      time.Duration
 	settle, refresh time.Duration
 	alwaysSettle    bool // wait for keys to settle after every change, not only after large ones
-	legacyTemplates bool
 	allowEmpty      bool
 }
 
@@ -111,8 +110,6 @@ func Command(a *cli.App) *cobra.Command {
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
 	fs.DurationVar(&o.settle, "settle", subscriber.DefaultSettle,
 		"wait until the keys have not changed for this time; without the flag, only after large transactions")
-	fs.BoolVar(&o.legacyTemplates, "legacy-templates", false,
-		"as in version 0.2: JSON numbers are floats, lists are sorted as text, and a leading / is part of a name")
 	fs.BoolVar(&o.allowEmpty, "allow-empty", false,
 		"render templates without keys, even over files that were made from another folder or store")
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
@@ -152,8 +149,6 @@ func (s *syncer) configure(args []string) (err error) {
 		return exit.BadArgsf("--machine requires --report")
 	case len(s.tags) > 0 && !s.report:
 		return exit.BadArgsf("--tag requires --report")
-	case s.legacyTemplates && len(s.templates) == 0:
-		return exit.BadArgsf("--legacy-templates requires --template")
 	case s.allowEmpty && len(s.templates) == 0 && s.confd == "":
 		return exit.BadArgsf("--allow-empty requires --template or --confd")
 	case s.confd == "":
@@ -201,7 +196,7 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 		if source == "" || name == "" {
 			return nil, exit.BadArgsf("--template %q: expected TEMPLATE:FILE", text)
 		}
-		f := &file{name: name, access: access, template: render.Template{File: source, Legacy: o.legacyTemplates}}
+		f := &file{name: name, access: access, template: render.Template{File: source}}
 		if dir != nil && relative(dir.name, filepath.Dir(name)) != "" {
 			f.within = dir
 		}

@@ -102,8 +102,8 @@ func settingsOf(c *cobra.Command, a *certificate.Authority, peerURLs []string) [
 	values, err := bootstrap.EnrollOptions{Join: peerURLs}.EqualSettings(c.Context(), a)
 	all, warning := config.SelectEqualSettings(values)
 	if err != nil {
-		warning = fmt.Sprintf("The command lacks the quota, the backups and other settings of this member, which is "+
-			"stopped or runs an earlier version (%v).", err)
+		warning = fmt.Sprintf("The command lacks the quota, the backups and other settings of this member, which may "+
+			"be stopped (%v).", err)
 	}
 	if warning != "" {
 		c.PrintErrln("Warning:", warning)

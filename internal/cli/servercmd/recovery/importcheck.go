@@ -93,10 +93,6 @@ func printChecked(w io.Writer, c etcdimport.Checked) {
 	if c.V2Authentication {
 		fmt.Fprintln(w, "The v2 API has users of its own, which prevent a swap with --enable-v2.")
 	}
-	if len(c.EarlierMembers) > 0 {
-		fmt.Fprintf(w, "An earlier version of kvorum runs on %s. The cluster will keep that version's data format until "+
-			"all members are upgraded.\n", strings.Join(c.EarlierMembers, " and "))
-	}
 	switch majority := c.Voters/2 + 1; {
 	case c.Voters%2 == 0:
 		fmt.Fprintf(w, "With an even number of voters, the cluster is unavailable from the swap of voter %d to that of "+

@@ -45,9 +45,6 @@ func IsDenial(err error) bool {
 // isRefusal reports whether an attempt has certainly added no job.
 func isRefusal(err error) bool { return queue.IsRefusal(statusOf(err)) }
 
-// isInvalid reports whether a server has rejected the parameters of a request.
-func isInvalid(err error) bool { return statusOf(err) == http.StatusBadRequest }
-
 // isGone reports whether the claim of a request has ended.
 func isGone(err error) bool { return statusOf(err) == http.StatusGone }
 

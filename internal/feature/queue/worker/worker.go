@@ -188,11 +188,7 @@ func (w *Worker) reportFailure(ctx, running context.Context, j *Job, result Resu
 			}
 		}
 	}
-	if err := persist(ctx, release); isInvalid(err) && how.Interrupted {
-		w.Logf("job %d uses up an attempt, because the server has an earlier version", j.ID)
-		how.Interrupted = false
-		_ = persist(ctx, release) // otherwise the claim expires
-	}
+	_ = persist(ctx, release) // otherwise the claim expires
 	if released.Dead {
 		w.Logf("job %d is dead; to retry it: %s queues retry %s %d", j.ID, w.CLI, w.Queue, j.ID)
 	}

@@ -336,7 +336,6 @@ var methods = map[string]rule{
 
 	// The audit log has the transactions of these calls.
 	queuepb.Queues_Enqueue_FullMethodName: {user, read},
-	queuepb.Queues_Put_FullMethodName:     {user, read},
 	queuepb.Queues_Claim_FullMethodName:   {user, read},
 	queuepb.Queues_Take_FullMethodName:    {user, read},
 	queuepb.Queues_Renew_FullMethodName:   {user, read},

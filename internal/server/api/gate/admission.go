@@ -86,8 +86,8 @@ func requiresLeader(ctx context.Context) bool {
 	return value == "true"
 }
 
-// diagnostic contains the methods that describe a member rather than its data. A member
-// that has never had data and finds no leader serves them, as does a stale read replica,
+// diagnostic contains the methods that describe a member rather than its data. An isolated
+// member (see memberinfo.Status) serves them, as does a stale read replica,
 // so that an operator can find out what it is waiting for.
 var diagnostic = map[string]bool{
 	pb.Maintenance_Status_FullMethodName: true,

@@ -272,27 +272,20 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 	return err
 }
 
-// awaitFormat returns once the state supports the kind of a write. A new cluster has the first format, and raises it
-// as soon as all members have responded.
+// formatInterval is how often awaitFormat polls the format.
+const formatInterval = 20 * time.Millisecond
+
+// awaitFormat returns once the state supports the kind of a write. A kind may need a format above state.ServingFormat,
+// which the leader raises as soon as all members support it.
 func (ws *Writes) awaitFormat(ctx context.Context, w *Write) error {
 	kind := w.command.Kind
+	supported := func() bool { return ws.backend.View().Supports(kind) }
 	switch {
-	case ws.backend.View().Supports(kind):
+	case supported():
 		return nil
 	case !w.mayWait:
 		return errMustWait
-	}
-	return ws.awaitSupport(ctx, func(v *state.View) bool { return v.Supports(kind) })
-}
-
-// formatInterval is how often awaitSupport polls the format.
-const formatInterval = 20 * time.Millisecond
-
-// awaitSupport is awaitFormat for any check of the format.
-func (ws *Writes) awaitSupport(ctx context.Context, supports func(*state.View) bool) error {
-	supported := func() bool { return supports(ws.backend.View()) }
-	// Clients wait for less than the whole timeout.
-	if pause.Until(ctx, formatInterval, ws.limiter.timeout/2, supported) {
+	case pause.Until(ctx, formatInterval, ws.limiter.timeout/2, supported): // clients wait for less than the whole timeout
 		return nil
 	}
 	return cmp.Or(ctx.Err(), error(fault.MembersTooOld))

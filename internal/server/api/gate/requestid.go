@@ -132,12 +132,6 @@ func (r *RequestIDs) identify(ctx context.Context, w *Write) error {
 			return fault.InvalidPosition
 		}
 	}
-	if !r.backend.View().Supports(state.ExpireRequests) {
-		if hasPosition {
-			return fault.AttemptTooOld // its client relies on the ID
-		}
-		return nil
-	}
 	// Unless the client has chosen the position, the record of an earlier attempt may precede it.
 	if w.began.Sub(past.at) > pastAgeMax {
 		since.Offset = min(since.Offset, past.start)

@@ -184,11 +184,6 @@ func (ws *Writes) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.
 	if !q.Valid() {
 		return state.Outcome{}, fault.Malformed
 	}
-	if q.NoMarkers {
-		if err := ws.awaitSupport(ctx, (*state.View).SupportsNoMarkers); err != nil {
-			return state.Outcome{}, err
-		}
-	}
 	const fixedBytes = 40 // space for all fields except the strings
 	w := Write{began: time.Now(), view: ws.backend.View()}
 	encoded := q.Append(make([]byte, 0, fixedBytes+len(q.Path)+len(q.Value)+len(q.PrevValue)))

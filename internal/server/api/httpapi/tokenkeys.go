@@ -6,7 +6,6 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
-	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/api/gate"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
@@ -44,8 +43,6 @@ func (k tokenKeys) changeTokenKeys(r *request, change func(*state.View) (q *comm
 		return nil, err
 	case k.jwt:
 		return nil, errJWT
-	case !view.SupportsPublicTokenKeys():
-		return nil, fault.MembersTooOld
 	}
 	q, keys := change(view)
 	if q != nil { // Propose as the cluster: a following cluster has its own keys, but rejects users' writes.

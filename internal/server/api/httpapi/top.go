@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -107,12 +106,9 @@ func (mon *monitor) sumMembers(ctx context.Context, top *apiclient.Top) usage.Re
 	})
 	for id, other := range responses {
 		var theirs usage.Report
-		switch {
-		case errors.Is(other.err, errors.ErrUnsupported):
-			missing(id, "it runs an older version")
-		case other.err != nil || json.Unmarshal(other.body, &theirs) != nil:
+		if other.err != nil || json.Unmarshal(other.body, &theirs) != nil {
 			missing(id, silent)
-		default:
+		} else {
 			sum.Add(theirs)
 			top.Members++
 		}

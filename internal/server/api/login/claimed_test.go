@@ -13,12 +13,12 @@ import (
 
 func TestClaimedUser_ReadsEachKindOfToken(t *testing.T) {
 	const user = "älice:b"
-	s := NewSigned(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "secret"}} }, sameClocks)
-	shared, errShared := s.Issue(Claims{User: user}, time.Now())
+	s := newReader(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "secret"}} }, sameClocks)
+	shared := issueShared(s, Claims{User: user}, time.Now())
 	public := s.issue(publicVersion, 1, Claims{User: user}, time.Now(), func([]byte) []byte { return make([]byte, ed25519.SignatureSize) })
-	web, errWeb := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"username": user}).SignedString([]byte("secret"))
-	if errShared != nil || errWeb != nil {
-		t.Fatal(errShared, errWeb)
+	web, err := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"username": user}).SignedString([]byte("secret"))
+	if err != nil {
+		t.Fatal(err)
 	}
 	for token, want := range map[string]string{shared: user, public: user, web: user, "": "", "AQ": "", "abcdefgh.17": "", "a.b.c": ""} {
 		if got := extension.ClaimedUser(token); got != want {

@@ -23,18 +23,10 @@ type ownKey struct {
 
 // ownKeys creates this member's key at the first login, and replaces it when it is old, retired or dropped.
 type ownKeys struct {
-	// Immutable.
-	supported func() bool
-	publish   func(public []byte, created time.Time)
+	publish func(public []byte, created time.Time) // immutable
 
 	current  atomic.Pointer[ownKey]
 	renewals singleflight.Group
-}
-
-// UsePublicKeys makes s sign with a key of its own while supported returns true. publish adds the public key to the
-// state, and returns when that is applied or has failed. UsePublicKeys must be called before any other method.
-func (s *Signed) UsePublicKeys(supported func() bool, publish func(public []byte, created time.Time)) {
-	s.own = &ownKeys{supported: supported, publish: publish}
 }
 
 // signingKey returns the key for a new token. If the cluster cannot commit, the key is not published and only this
@@ -82,7 +74,7 @@ func (s *Signed) isProvisional(k *ownKey) bool {
 // find returns the key that verifies a token.
 func (s *Signed) find(id uint64) (state.TokenKey, bool) {
 	key, ok := s.findPublished(id)
-	if ok || s.own == nil {
+	if ok {
 		return key, ok
 	}
 	if k := s.own.current.Load(); k != nil && k.ID == id && s.isProvisional(k) {

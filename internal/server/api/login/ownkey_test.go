@@ -11,13 +11,11 @@ func TestSigned_PublicKeys(t *testing.T) {
 	var keys []state.TokenKey
 	commits := true
 	member := func() *Signed {
-		s := NewSigned(time.Minute, func() []state.TokenKey { return keys }, sameClocks)
-		s.UsePublicKeys(func() bool { return true }, func(public []byte, _ time.Time) {
+		return NewSigned(time.Minute, func() []state.TokenKey { return keys }, func(public []byte, _ time.Time) {
 			if commits {
 				keys = append(keys, state.TokenKey{ID: state.PublicKeyID(public), Secret: string(public), Public: true})
 			}
-		})
-		return s
+		}, sameClocks)
 	}
 	issue := func(s *Signed) string {
 		text, err := s.Issue(Claims{User: "root"}, time.Now())
@@ -39,8 +37,7 @@ func TestSigned_PublicKeys(t *testing.T) {
 		want("changed", other, first[:i]+string(first[i]^1)+first[i+1:], false)
 		want("truncated", other, first[:i], false)
 	}
-	want("signed with what the log contains", other,
-		issue(NewSigned(time.Minute, func() []state.TokenKey { return keys }, sameClocks)), false)
+	want("signed with what the log contains", other, issueShared(member(), Claims{User: "root"}, time.Now()), false)
 
 	keys[0].Retired = true
 	second := issue(one)

@@ -11,7 +11,6 @@ package login
 import (
 	"crypto/ed25519"
 	"crypto/hmac"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
@@ -21,7 +20,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
@@ -48,9 +46,10 @@ type Signed struct {
 	// Immutable.
 	ttl         time.Duration
 	keys        func() []state.TokenKey // returns the cluster's token keys; must not block
-	own         *ownKeys                // nil or not supported: the first of keys signs
 	clocksAhead func() []time.Duration
 	opened      time.Time
+
+	own ownKeys
 
 	sessions sync.Map // maps the text of each token issued or used here to its *session
 
@@ -77,25 +76,15 @@ const sessionsMax = 200_000
 // sessionsReserved is how many sessions each user may have even beyond sessionsMax, so that one cannot take all.
 const sessionsReserved = 1000
 
-// NewSigned returns tokens whose validity is extended by ttl with each use. clocksAhead returns by
-// how much the clocks of the other members are ahead of this one's, as far as that is known.
-func NewSigned(ttl time.Duration, keys func() []state.TokenKey, clocksAhead func() []time.Duration) *Signed {
-	s := &Signed{ttl: ttl, keys: keys, clocksAhead: clocksAhead, opened: time.Now()}
+// NewSigned returns tokens whose validity is extended by ttl with each use. publish adds a public key to the state, and
+// returns when that is applied or has failed. clocksAhead returns by how much the clocks of the other members are ahead
+// of this one's, as far as that is known.
+func NewSigned(
+	ttl time.Duration, keys func() []state.TokenKey, publish func(public []byte, created time.Time), clocksAhead func() []time.Duration,
+) *Signed {
+	s := &Signed{ttl: ttl, keys: keys, clocksAhead: clocksAhead, opened: time.Now(), own: ownKeys{publish: publish}}
 	s.mu.byUser = map[string]int{}
 	return s
-}
-
-// EnableTokens returns the changes that enable authentication. Unless members sign with their own
-// keys, logins need a shared one at once; from then on the leader replaces it.
-func EnableTokens(view *state.View, now time.Time) []*commandpb.AuthChange {
-	changes := []*commandpb.AuthChange{{Op: commandpb.AuthChange_ENABLE}}
-	if len(view.Users().TokenKeys()) == 0 && !view.SupportsPublicTokenKeys() {
-		const keyBytes = 32
-		secret := make([]byte, keyBytes)
-		rand.Read(secret)
-		changes = append(changes, &commandpb.AuthChange{Op: commandpb.AuthChange_ADD_TOKEN_KEY, Secret: secret, Created: now.Unix()})
-	}
-	return changes
 }
 
 // Package extension describes the layout of a token.
@@ -109,15 +98,8 @@ var encoding = base64.RawURLEncoding
 
 // Issue returns a token for a user that has logged in.
 func (s *Signed) Issue(c Claims, now time.Time) (string, error) {
-	keys := s.keys() // before the format is checked, so that the first one is not public
-	if s.own != nil && s.own.supported() {
-		k := s.signingKey()
-		return s.issue(publicVersion, k.ID, c, now, func(b []byte) []byte { return ed25519.Sign(k.private, b) }), nil
-	}
-	if len(keys) == 0 {
-		return "", errors.New("token: no signing key is available yet")
-	}
-	return s.issue(sharedVersion, keys[0].ID, c, now, func(b []byte) []byte { return sign(keys[0], b) }), nil
+	k := s.signingKey()
+	return s.issue(publicVersion, k.ID, c, now, func(b []byte) []byte { return ed25519.Sign(k.private, b) }), nil
 }
 
 func (s *Signed) issue(version byte, key uint64, c Claims, now time.Time, sign func([]byte) []byte) string {
@@ -147,6 +129,7 @@ func verify(k state.TokenKey, token []byte) (body []byte, ok bool) {
 	return body, hmac.Equal(sign(k, body), signature)
 }
 
+// sign returns the MAC of a token for a shared key. Only data from before format 9 has such keys, until they expire.
 func sign(k state.TokenKey, b []byte) []byte {
 	mac := hmac.New(sha256.New, []byte(k.Secret))
 	mac.Write(b)

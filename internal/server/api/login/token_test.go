@@ -21,15 +21,23 @@ import (
 
 func sameClocks() []time.Duration { return nil }
 
+// newReader returns tokens that cannot publish a key.
+func newReader(ttl time.Duration, keys func() []state.TokenKey, clocksAhead func() []time.Duration) *Signed {
+	return NewSigned(ttl, keys, nil, clocksAhead)
+}
+
+// issueShared returns a token with the MAC of the first key, as members issued it before data format 9.
+func issueShared(s *Signed, c Claims, now time.Time) string {
+	k := s.keys()[0]
+	return s.issue(sharedVersion, k.ID, c, now, func(b []byte) []byte { return sign(k, b) })
+}
+
 func TestSigned(t *testing.T) {
 	keys := []state.TokenKey{{ID: 2, Secret: "new"}, {ID: 1, Secret: "old"}}
-	one, other := NewSigned(time.Minute, func() []state.TokenKey { return keys }, sameClocks), NewSigned(time.Minute, func() []state.TokenKey { return keys }, sameClocks)
+	one, other := newReader(time.Minute, func() []state.TokenKey { return keys }, sameClocks), newReader(time.Minute, func() []state.TokenKey { return keys }, sameClocks)
 	want := Claims{User: "älice:b", Revision: 7}
 	now := time.Now()
-	text, err := one.Issue(want, now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := issueShared(one, want, now)
 	read := func(what string, s *Signed, text string, at time.Duration, valid bool) {
 		t.Helper()
 		got, err := s.Read(text, now.Add(at))
@@ -54,10 +62,6 @@ func TestSigned(t *testing.T) {
 	read("signed by the key before", one, text, 31*time.Second, true)
 	keys = []state.TokenKey{{ID: 4, Secret: "x"}, {ID: 3, Secret: "newest"}}
 	read("signed by a key that is gone", one, text, 32*time.Second, false)
-	keys = nil
-	if _, err := one.Issue(want, now); err == nil {
-		t.Error("issued without a key")
-	}
 }
 
 // A member accepts the tokens of another one whose clock differs, as long as by equal clocks.
@@ -70,13 +74,10 @@ func TestSigned_DifferentClocks(t *testing.T) {
 		"behind":               {-difference, difference, ttl},
 		"ahead of another one": {0, -difference, ttl + difference}, // that one may have issued the token
 	} {
-		issuer := NewSigned(ttl, key, sameClocks)
-		text, err := issuer.Issue(Claims{User: "u"}, login)
-		if err != nil {
-			t.Fatal(err)
-		}
+		issuer := newReader(ttl, key, sameClocks)
+		text := issueShared(issuer, Claims{User: "u"}, login)
 		reader := func() *Signed {
-			return NewSigned(ttl, key, func() []time.Duration { return []time.Duration{time.Millisecond, tt.measured} })
+			return newReader(ttl, key, func() []time.Duration { return []time.Duration{time.Millisecond, tt.measured} })
 		}
 		if _, err := reader().Read(text, login.Add(tt.here+tt.age-time.Second)); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -91,14 +92,11 @@ func TestSigned_DifferentClocks(t *testing.T) {
 func TestSigned_ClockJumps(t *testing.T) {
 	key := func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "key"}} }
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
-		s := NewSigned(time.Minute, key, sameClocks)
+		s := newReader(time.Minute, key, sameClocks)
 		// The time of day of the login is by the wrong clock. The monotonic clock, which tests
 		// cannot set apart from it, goes on.
 		wrong := time.Now().Add(-jump)
-		text, err := s.Issue(Claims{User: "u"}, wrong)
-		if err != nil {
-			t.Fatal(err)
-		}
+		text := issueShared(s, Claims{User: "u"}, wrong)
 		known, _ := s.sessions.Load(text)
 		known.(*session).used.Store(0)
 		if _, err := s.Read(text, s.opened.Add(50*time.Second)); err != nil {
@@ -114,22 +112,17 @@ func TestSigned_ClockJumps(t *testing.T) {
 }
 
 func TestSigned_BoundsItsMemory(t *testing.T) {
-	s := NewSigned(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "key"}} }, sameClocks)
+	s := newReader(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "key"}} }, sameClocks)
 	s.mu.count, s.mu.byUser["u"] = sessionsMax, sessionsMax
 	now := time.Now()
-	text, err := s.Issue(Claims{User: "u"}, now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := issueShared(s, Claims{User: "u"}, now)
 	if _, err := s.Read(text, now); err != nil {
 		t.Error(err)
 	}
 	s.sessions.Range(func(any, any) bool { t.Error("a session beyond the limit"); return false })
 
 	// Each use still extends the token of another user.
-	if text, err = s.Issue(Claims{User: "other"}, now); err != nil {
-		t.Fatal(err)
-	}
+	text = issueShared(s, Claims{User: "other"}, now)
 	for range 3 {
 		now = now.Add(50 * time.Second)
 		s.Sweep(now)
@@ -250,12 +243,9 @@ func TestJWT(t *testing.T) {
 }
 
 func FuzzSigned(f *testing.F) {
-	s := NewSigned(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "key"}} }, sameClocks)
+	s := newReader(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "key"}} }, sameClocks)
 	now := time.Unix(1_000_000_000, 0) // the same in all processes of the fuzzer
-	text, err := s.Issue(Claims{User: "u", Revision: 3}, now)
-	if err != nil {
-		f.Fatal(err)
-	}
+	text := issueShared(s, Claims{User: "u", Revision: 3}, now)
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, changed string) {
 		if _, err := s.Read(changed, now); err == nil && changed != text {

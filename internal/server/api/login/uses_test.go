@@ -10,13 +10,10 @@ import (
 
 func TestSigned_UsesOnOtherMembers(t *testing.T) {
 	keys := []state.TokenKey{{ID: 1, Secret: "key"}}
-	start := func() *Signed { return NewSigned(time.Minute, func() []state.TokenKey { return keys }, sameClocks) }
+	start := func() *Signed { return newReader(time.Minute, func() []state.TokenKey { return keys }, sameClocks) }
 	a, b, login := start(), start(), time.Now()
 	at := func(seconds int) time.Time { return login.Add(time.Duration(seconds) * time.Second) }
-	text, err := a.Issue(Claims{User: "u"}, login)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := issueShared(a, Claims{User: "u"}, login)
 	read := func(what string, s *Signed, second int, valid bool) {
 		t.Helper()
 		if _, err := s.Read(text, at(second)); (err == nil) != valid {
@@ -71,7 +68,7 @@ func FuzzAddUses(f *testing.F) {
 	f.Add(bytes.Repeat([]byte{0xff}, 2*useBytes))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, report []byte) {
-		s, now := NewSigned(time.Minute, nil, sameClocks), time.Now()
+		s, now := newReader(time.Minute, nil, sameClocks), time.Now()
 		if err := s.AddUses(report, now); (err == nil) != (len(report)%useBytes == 0) {
 			t.Fatalf("%d bytes: %v", len(report), err)
 		}

@@ -9,13 +9,11 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/server/api/login"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -118,7 +116,7 @@ func (h *Handler) authSwitch(r *http.Request, view *state.View, _ string) (int, 
 	if !closed {
 		changes = append(changes, newRole(state.GuestRole, allKeys.KV)...)
 	}
-	err := h.change(r.Context(), append(changes, login.EnableTokens(h.backend.View(), time.Now())...))
+	err := h.change(r.Context(), append(changes, &commandpb.AuthChange{Op: commandpb.AuthChange_ENABLE}))
 	if err == nil && !closed {
 		h.options.Logger.Warn("authentication is enabled, but clients of the v2 API without credentials can still read and write all keys; " +
 			"to prevent it, revoke the permissions of the role guest")

@@ -89,7 +89,7 @@ func (s auth) change(ctx context.Context, changes ...*commandpb.AuthChange) (*pb
 }
 
 func (s auth) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
-	header, err := s.change(ctx, login.EnableTokens(s.backend.View(), time.Now())...)
+	header, err := s.change(ctx, &commandpb.AuthChange{Op: commandpb.AuthChange_ENABLE})
 	return &pb.AuthEnableResponse{Header: header}, err
 }
 

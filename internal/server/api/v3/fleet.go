@@ -27,7 +27,7 @@ func newFleet(connections func() int64) *fleet {
 
 // offer returns the current pace.
 func (f *fleet) offer() *heartbeatpb.Offer {
-	return &heartbeatpb.Offer{Clients: f.Fleet(), IntervalMs: f.Interval().Milliseconds()}
+	return &heartbeatpb.Offer{IntervalMs: f.Interval().Milliseconds()}
 }
 
 // gather delays a periodic heartbeat, so that it continues together with others.

@@ -77,7 +77,7 @@ func (s *server) tryHeartbeat(ctx context.Context, r *heartbeatpb.Request) *hear
 	return &heartbeatpb.Response{
 		Intact: intact, Cluster: uint64(s.backend.Status().Cluster), Lineage: view.Lineage.ID[:], Revision: int64(view.Revision),
 		Authentication: view.Users().Enabled(), Position: state.RequestsOf(view).End.String(),
-		Clients: s.fleet.Fleet(), IntervalMs: s.fleet.Interval().Milliseconds(),
+		IntervalMs: s.fleet.Interval().Milliseconds(),
 	}
 }
 

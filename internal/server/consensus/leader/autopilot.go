@@ -2,7 +2,6 @@ package leader
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -143,9 +142,6 @@ func (a *Autopilot) everyOrWhen(ctx context.Context, interval time.Duration, wak
 
 // record proposes a cluster event for an action.
 func (a *Autopilot) record(ctx context.Context, term state.Term, action Action, title, text string) error {
-	if !a.View().Supports(state.Timestamp) {
-		return fmt.Errorf("not all members run a version that records events")
-	}
 	now := a.Clock.Now().UnixMilli()
 	return a.Propose(ctx, state.Command{Kind: state.Timestamp, Term: term, Request: &commandpb.TimestampRequest{
 		Time: now, Events: []*state.ClusterEvent{{Time: now, Kind: string(action), Title: title, Text: text}},
@@ -181,7 +177,7 @@ func (a *Autopilot) Chosen() {
 // sinceMove returns how long ago an operator or a slow disk last moved leadership.
 //
 // A move reaches this member in two ways, and neither suffices. The cluster event survives restarts and elections, but
-// needs working disks and a format with events. The call of Chosen needs neither, but reaches only one process.
+// needs working disks. The call of Chosen does not, but reaches only one process.
 func (a *Autopilot) sinceMove() time.Duration {
 	a.mu.Lock()
 	chosen := a.mu.chosen

@@ -100,7 +100,6 @@ func (s Space) watchDisks(ctx context.Context, term state.Term, since *time.Time
 		if s.alarm(ctx, term, pb.AlarmRequest_DEACTIVATE, diskAlarm) {
 			s.did(ctx, term, ClearAlarm, "Writes are accepted again", "There is space on the disks.")
 		}
-	case !view.SupportsClusterAlarms():
 	case len(full) > 0 && (urgent || s.Clock.Now().Sub(*since) >= returnTime):
 		if s.alarm(ctx, term, pb.AlarmRequest_ACTIVATE, diskAlarm) {
 			s.did(ctx, term, RefuseWrites, "Writes are refused", "Almost full: the disk of "+strings.Join(names, ", ")+".")

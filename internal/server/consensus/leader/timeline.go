@@ -78,7 +78,7 @@ func (t Timeline) Run(ctx context.Context, term state.Term) error {
 		_, stamped := view.Timestamp()
 		clock := state.Clock{View: view, Now: time.Now().UnixMilli()}
 		unchanged := stamped == view.Revision && len(events) == 0 && !clock.WentBack()
-		if unchanged || !view.Supports(state.Timestamp) {
+		if unchanged {
 			continue
 		}
 		q := &commandpb.TimestampRequest{Time: clock.Now, Events: events}

@@ -14,10 +14,10 @@ import (
 	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
-// Upgrade raises the format of the state as soon as every member, including
-// learners, supports the next one. A member that does not answer counts as one
-// that does not.
+// Upgrade raises the format of the state. Up to Required, it does so at once. Beyond that, every member, including
+// learners, must support the next format, and a member that does not respond counts as one that does not.
 type Upgrade struct {
+	Required uint32        // the format that all members are known to support, and that none may hold back
 	Interval time.Duration // maximum delay between attempts, and the timeout of each; default 1 s
 
 	View func() *state.View
@@ -35,8 +35,7 @@ type Upgrade struct {
 // is not raised: while a cluster starts, members become reachable one by one.
 const quietIntervals = 8
 
-// firstRetry is the pause after the first failed attempt. It grows to the interval. The clients of a
-// new cluster wait for the format, and its last member is often only a moment late.
+// firstRetry is the pause after the first failed attempt. It grows to the interval.
 const firstRetry = 10 * time.Millisecond
 
 // Run is the task that raises the format, one step at a time, up to the newest
@@ -80,9 +79,8 @@ func (u Upgrade) announce(text string) {
 	}
 }
 
-// raise raises the format by one step if all members support it. The command
-// contains the members that have answered, and is refused if another one was
-// added in the meantime.
+// raise raises the format by one step if that is required, or all members support it. The command lists the members,
+// and is refused if another one was added in the meantime.
 func (u Upgrade) raise(ctx context.Context, term state.Term) error {
 	ctx, cancel := context.WithTimeout(ctx, u.Interval)
 	defer cancel()
@@ -93,6 +91,9 @@ func (u Upgrade) raise(ctx context.Context, term state.Term) error {
 	var calls sync.WaitGroup
 	for i, m := range members {
 		q.Members = append(q.Members, m.ID)
+		if q.Format <= u.Required {
+			continue
+		}
 		calls.Go(func() {
 			newest, err := u.Supported(ctx, m.ID)
 			if err == nil && newest < q.Format {

@@ -55,6 +55,20 @@ func TestUpgrade_WaitsForAllMembers(t *testing.T) {
 	})
 }
 
+func TestUpgrade_AsksNoMemberUpToTheRequiredFormat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const required = 5
+		c := newCluster(t, 3)
+		silent := func(context.Context, state.MemberID) (uint32, error) { return 0, errors.New("does not respond") }
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		u := Upgrade{Required: required, View: c.machine.View, Supported: silent, Propose: c.propose, Log: slog.New(slog.DiscardHandler)}
+		if err := u.Run(ctx, c.term); !errors.Is(err, context.DeadlineExceeded) || c.machine.View().Format != required {
+			t.Errorf("format %d and %v, want format %d", c.machine.View().Format, err, required)
+		}
+	})
+}
+
 // A member of an old version is added while the others answer.
 func TestUpgrade_IsRefusedIfAMemberWasAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -31,7 +31,7 @@ func (m *Member) Propose(ctx context.Context, command []byte) (state.Outcome, er
 
 // traceNotes returns the command that carries the span of a sampled call to the other members, or none.
 func (m *Member) traceNotes(ctx context.Context) ([][]byte, error) {
-	if m.o.Tracer == nil || !m.machine.View().SupportsTrace() {
+	if m.o.Tracer == nil {
 		return nil, nil
 	}
 	span := tracing.EncodeSpan(ctx)
@@ -85,8 +85,8 @@ func (m *Member) Status() memberinfo.Status {
 	}
 	if s.Recovery != replica.Recovered {
 		status.Recovery, status.Isolated = s.RecoveryChanged(), s.Recovery == replica.Isolated
-	} else if m.upgrades.awaitsFirstRaise() {
-		status.Recovery = m.upgrades.firstRaise
+	} else {
+		status.Recovery, status.Isolated = m.upgrades.pendingRaise()
 	}
 	return status
 }

@@ -128,11 +128,6 @@ func (fs *facts) handleFacts(_ context.Context, request []byte) ([]byte, error) 
 	return json.Marshal(fs.full())
 }
 
-// handleCondition answers the leader of an older version.
-func (fs *facts) handleCondition(context.Context, []byte) ([]byte, error) {
-	return json.Marshal(fs.brief())
-}
-
 // ask asks another member for its facts.
 func (fs *facts) ask(ctx context.Context, id state.MemberID) (health.Facts, error) {
 	return fs.asker.Ask(ctx, uint64(id), fs.callTo(id))

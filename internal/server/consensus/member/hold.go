@@ -10,8 +10,7 @@ import (
 )
 
 // --hold-format is a decision about the cluster, so it must not end with the member that has the flag. That member
-// publishes it with its run, and the others take over the hold once it is removed. Members of earlier versions do
-// not record it, so it is published again whenever another member has started.
+// publishes it with its run, and the others take over the hold once it is removed.
 
 // formatHold is whether this member keeps the cluster from raising its format.
 type formatHold struct {
@@ -26,7 +25,7 @@ func (h *formatHold) set(hold bool) {
 }
 
 // holds reports whether this member prevents format upgrades. The flag is ignored in the run that bootstraps a cluster,
-// which has no earlier version to roll back to and would otherwise be stuck in format 1.
+// which has no earlier version to roll back to.
 func (h *formatHold) holds() bool { return h.wanted.Load() && !h.bootstraps }
 
 // inheritsHold reports whether a removed member still holds the format.
@@ -34,9 +33,8 @@ func inheritsHold(v *state.View) bool {
 	return slices.ContainsFunc(v.Runs(), func(r state.Run) bool { return r.HoldsFormat && v.Removed(r.Member) })
 }
 
-// announceHold publishes this member again when its hold has changed, or another member may not know of it.
+// announceHold publishes this member again when its hold has changed, or replaces that of a removed member.
 func (i *identity) announceHold(ctx context.Context) {
-	var announced []state.Run // the members' runs when the hold was last published
 	for {
 		select {
 		case <-ctx.Done():
@@ -49,15 +47,13 @@ func (i *identity) announceHold(ctx context.Context) {
 		if !ok || recorded.Token != own.Token { // the first Publish of this run is still to come
 			continue
 		}
-		holdIsCurrent := !own.HoldsFormat || (slices.Equal(announced, view.Runs()) && !inheritsHold(view))
+		holdIsCurrent := !own.HoldsFormat || !inheritsHold(view)
 		if recorded == own && holdIsCurrent {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, i.electionTimeout)
 		command := state.Command{Kind: state.Publish, Request: i.publication(self.Name, self.ClientURLs)}
-		if i.propose(attempt, command) == nil {
-			announced = view.Runs()
-		} else {
+		if i.propose(attempt, command) != nil {
 			<-attempt.Done()
 			wake.Up(i.hold.changed)
 		}

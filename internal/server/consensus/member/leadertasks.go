@@ -11,7 +11,8 @@ func (m *Member) leaderTasks() []leader.Task {
 		return nil // the tasks need data, which a witness lacks
 	}
 	upgrade := leader.Upgrade{
-		View: m.view, Supported: m.upgrades.supportedFormat, Propose: m.propose, Autopilot: m.autopilot, Log: m.log,
+		Required: state.ServingFormat,
+		View:     m.view, Supported: m.upgrades.supportedFormat, Propose: m.propose, Autopilot: m.autopilot, Log: m.log,
 	}
 	tokenKeys := leader.TokenKeys{View: m.view, Propose: m.propose, Log: m.log}
 	requests := leader.Requests{View: m.view, Propose: m.propose, Log: m.log}
@@ -29,14 +30,18 @@ func (m *Member) leaderTasks() []leader.Task {
 	}
 	tasks := []leader.Task{
 		m.handover.Run, m.assessor.Run, m.expiry.leases.Run, m.expiry.deadlines.Run, m.identity.confirmLineage,
-		upgrade.Run, tokenKeys.Run, requests.Run, timeline.Run, space.Run, replacement.Run,
+		tokenKeys.Run, requests.Run, timeline.Run, space.Run, replacement.Run,
 	}
 	tasks = append(tasks, m.checksums.tasks(m.o.CorruptCheck, m.o.CompactHashCheck)...)
 	if compaction := m.o.Compaction; compaction.Period > 0 || compaction.Revisions > 0 {
 		compaction.View, compaction.Propose, compaction.Log = m.view, m.propose, m.log
 		tasks = append(tasks, compaction.Run)
 	}
-	return append(tasks, m.tasks...)
+	tasks = append(tasks, m.tasks...)
+	for i, task := range tasks {
+		tasks[i] = m.upgrades.afterRaise(task)
+	}
+	return append(tasks, upgrade.Run)
 }
 
 // AddLeaderTask adds a task that this member does while it leads. It must be called before Run.

@@ -18,7 +18,7 @@ func (i *identity) awaitLineage() {
 	defer timeout.Stop()
 	for {
 		changed := i.lineageChanged.Next()
-		if !i.view().AwaitsHistory() || i.replica.Status().Leader == 0 {
+		if !i.view().Lineage.ID.IsZero() || i.replica.Status().Leader == 0 {
 			return
 		}
 		select {
@@ -37,7 +37,7 @@ func (i *identity) observe(before *state.View) {
 	if i.view().Lineage.ID != before.Lineage.ID {
 		i.storeLineage()
 	}
-	if before.AwaitsHistory() {
+	if before.Lineage.ID.IsZero() {
 		i.lineageChanged.Broadcast()
 	}
 }
@@ -53,7 +53,7 @@ func (i *identity) handleLineage(ctx context.Context, _ uint64, _ []byte) ([]byt
 	return i.view().Lineage.Append(nil), nil
 }
 
-// confirmLineage is the leader's task that confirms the history ID once the format permits it, and renews it after
+// confirmLineage is the leader's task that confirms the history ID, and renews it after
 // --force-new-cluster.
 func (i *identity) confirmLineage(ctx context.Context, term state.Term) error {
 	ticker := time.NewTicker(i.tick)
@@ -62,7 +62,6 @@ func (i *identity) confirmLineage(ctx context.Context, term state.Term) error {
 	for {
 		var q state.HistoryRequest
 		switch view := i.view(); {
-		case !view.Supports(state.SetHistory):
 		case !view.LineageConfirmed:
 			first := i.firstLineage(ctx, view)
 			q = state.HistoryRequest{ID: first.ID, Origin: first.Origin}
@@ -86,8 +85,7 @@ func (i *identity) confirmLineage(ctx context.Context, term state.Term) error {
 
 // renewsLineage reports whether --force-new-cluster has removed the other members, and the new history ID is due.
 func (i *identity) renewsLineage(v *state.View) bool {
-	return i.forceNew && v.Supports(state.SetHistory) && v.Lineage.ID != i.renewed &&
-		len(v.Members()) == 1
+	return i.forceNew && v.Lineage.ID != i.renewed && len(v.Members()) == 1
 }
 
 // firstLineage returns the lineage that confirmLineage should commit. Its ID is zero if that cannot be decided yet. If

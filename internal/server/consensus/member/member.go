@@ -86,7 +86,7 @@ func (m *Member) run(ctx context.Context) error {
 		}
 		return m.leadership.Run(ctx, m.leaderTasks()...)
 	})
-	g.Go(func() error { m.upgrades.awaitFirstRaise(ctx); return nil })
+	g.Go(func() error { m.upgrades.Run(ctx); return nil })
 	g.Go(func() error { m.progress.Run(ctx); return nil })
 	g.Go(func() error { m.freshness.Run(ctx); return nil })
 	g.Go(func() error { m.expiry.renewals.run(ctx); return nil })

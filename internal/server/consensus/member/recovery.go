@@ -7,22 +7,17 @@ import (
 )
 
 // Recovered reports whether this member has applied everything that it may have served
-// before it started, or has caught up if it is new. After --force-new-cluster it also needs its new
-// history ID, which it can no longer get once another member has joined.
+// before it started, or has caught up if it is new, and has state.ServingFormat. After --force-new-cluster
+// it also needs its new history ID, which it can no longer get once another member has joined.
 func (m *Member) Recovered() bool {
-	return m.replica.Status().Recovery == replica.Recovered && !m.identity.renewsLineage(m.View())
+	return m.replica.Status().Recovery == replica.Recovered && m.upgrades.hasServingFormat() && !m.identity.renewsLineage(m.View())
 }
 
 // AwaitRecovery returns once this member serves clients, or with the error of ctx. That is when it has replayed its
-// log (see Recovered), and a new cluster has raised its format.
+// log (see Recovered), and the state has state.ServingFormat.
 func (m *Member) AwaitRecovery(ctx context.Context) error {
-	if err := m.awaitReplay(ctx); err != nil || m.upgrades.firstRaise == nil {
+	if err := m.awaitReplay(ctx); err != nil {
 		return err
 	}
-	select {
-	case <-m.upgrades.firstRaise:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return m.upgrades.awaitRaise(ctx)
 }

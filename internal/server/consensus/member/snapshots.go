@@ -59,7 +59,7 @@ func (sn *snapshots) begin() (staging.Writer, error) {
 }
 
 // take passes a snapshot to the replica after it was verified and made durable.
-func (sn *snapshots) take(message *raftpb.Message, _ string) error {
+func (sn *snapshots) take(message *raftpb.Message) error {
 	// Raft does not restore an outdated snapshot, but must still see the message, to report its position to the leader.
 	sn.noteSnapshot()
 	sn.replica.Step(message)

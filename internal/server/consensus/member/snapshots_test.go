@@ -165,7 +165,7 @@ func cutPowerDuringSnapshots(t *testing.T, sent []sentSnapshot) {
 	_, err = second.Write(sent[1].data[:half])
 	check(t, err)
 	install := func(s sentSnapshot) {
-		check(t, m.snapshots.take(s.message(), ""))
+		check(t, m.snapshots.take(s.message()))
 		wait.For(t, "the snapshot is installed", func() bool { return m.View().Index == s.view.Index })
 		check(t, h.acknowledge(state.Outcome{Revision: s.view.Revision}))
 	}
@@ -207,11 +207,11 @@ func TestSnapshot_IsDiscardedIfRepeatedOrOutdated(t *testing.T) {
 	if folders := tableFolders(t, o); len(folders) != 2 {
 		t.Errorf("after a repeated snapshot: %v", folders)
 	}
-	check(t, m.snapshots.take(sent[1].message(), ""))
+	check(t, m.snapshots.take(sent[1].message()))
 	wait.For(t, "the snapshot is installed", func() bool { return m.View().Index == sent[1].view.Index })
 
 	check(t, stage(m.snapshots.begin, sent[0].data, sent[0].at))
-	check(t, m.snapshots.take(sent[0].message(), ""))
+	check(t, m.snapshots.take(sent[0].message()))
 	isRemoved := func() bool { return len(tableFolders(t, o)) == 1 }
 	wait.For(t, "the outdated snapshot is removed", isRemoved)
 

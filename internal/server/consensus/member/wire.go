@@ -104,10 +104,7 @@ func (m *Member) wireCluster() {
 		settings: m.autopilot.Settings, lost: m.storage.lost, restoring: m.applied.restoring,
 	}
 	m.snapshots.space = &snapshotSpace{node: n, disks: m.disks, facts: m.facts, rejected: make(chan int64, 1)}
-	m.upgrades = &upgrades{node: n, hold: m.hold, facts: m.facts}
-	if m.hold.bootstraps && m.view().Format < state.Format {
-		m.upgrades.firstRaise = make(chan struct{})
-	}
+	m.upgrades = newUpgrades(n, m.hold, m.facts)
 	m.assessor = newAssessor(n, m.facts, o.Metrics)
 	m.survey = survey{n, m.facts, m.assessor.works}
 	m.handover = newHandover(m.survey, m.autopilot, m.expiry.checkpointLeases)
@@ -157,7 +154,6 @@ func (m *Member) handleCalls() {
 	m.handle(callDiskFull, m.disks.alarm.handleDiskFull)
 	m.handle(callScrub, m.scrubber.handleScrub)
 	m.handle(health.CallFacts, m.facts.handleFacts)
-	m.handle(health.CallCondition, m.facts.handleCondition)
 	m.handle(callChosen, func(context.Context, []byte) ([]byte, error) {
 		m.autopilot.Chosen()
 		return nil, nil

@@ -32,7 +32,6 @@ type connection struct {
 	attempt     uint64        // number of the connection on the side that sends messages
 	server      string        // version of the other member's server
 	callsBack   bool          // the other member opens connections that this one requests
-	keepsParts  bool          // the other member can continue a snapshot whose connection broke
 	ended       chan struct{} // closed when an incoming urgent connection ends; see calledBy
 	received    *metric.Counter
 	sent        *metric.Counter
@@ -52,7 +51,7 @@ type connection struct {
 func (p *Peers) newConnection(raw net.Conn, channel Channel, h *hello, dismissed *atomic.Pointer[Refused]) *connection {
 	c := &connection{
 		p: p, raw: raw, channel: channel, hello: h, id: h.from, incarnation: h.incarnation,
-		attempt: cmp.Or(h.callback, h.attempt), server: h.server, callsBack: h.callsBack, keepsParts: h.keepsParts,
+		attempt: cmp.Or(h.callback, h.attempt), server: h.server, callsBack: h.callsBack,
 		received: p.metrics.receivedBytes.With(hex(h.from)),
 		sent:     p.metrics.sentBytes.With(hex(h.from)),
 	}

@@ -174,10 +174,10 @@ func TestStoredSnapshot_IsNotSentAgain(t *testing.T) {
 	a := start(t, 1, machine(70, 1<<20), counted(&calls))
 	b := start(t, 2, func(o *Options) {
 		received := o.SnapshotReceived
-		o.SnapshotReceived = func(m *pb.Message, file string) error {
+		o.SnapshotReceived = func(m *pb.Message) error {
 			close(storing)
 			<-proceed
-			return received(m, file)
+			return received(m)
 		}
 	})
 	x := behind(t, a, b)

@@ -46,9 +46,9 @@ type hello struct {
 	text         string // in a response: details of the refusal
 	addresses    []string
 	callsBack    bool   // the sender opens connections that the receiver requests
-	keepsParts   bool   // the sender keeps the received part of a snapshot for the next connection
+	keepsParts   bool   // always set, for version 0.11.0: the sender continues interrupted snapshots
 	infersEnds   bool   // the sender accepts messages without From and To
-	decompresses bool   // the sender accepts compressed chunks of snapshots
+	decompresses bool   // always set, for version 0.11.0: the sender accepts compressed chunks of snapshots
 	acceptsFiles bool   // the sender accepts snapshots that contain files of the table
 	callback     uint64 // if not 0, the attempt number under which the receiver requested this connection
 	hasLeader    bool   // the sender follows a leader, or leads

@@ -683,57 +683,6 @@ func TestMessage_MustMatchItsConnection(t *testing.T) {
 	}
 }
 
-// A snapshot ends with its connection if one of the members has an earlier version.
-func TestSnapshot_ArrivesWholeOrNotAtAll(t *testing.T) {
-	testenv.Full(t)
-	earlier, current := func(o *Options) { o.SnapshotPause = -1 }, func(*Options) {}
-	test := func(t *testing.T, sender, receiver func(*Options)) {
-		const size = 3*chunkBytes + 100
-		a, b := start(t, 1, machine(70, size), sender), start(t, 2, receiver)
-		x := behind(t, a, b)
-		connected(t, a, b)
-		for at := int64(0); ; {
-			// Hello, then each frame: cut in its head, and in its payload.
-			cut := false
-			var mu sync.Mutex
-			lane := map[int]bool{} // connections that carry a snapshot
-			x.set(func(conn int, from int64, p []byte) bool {
-				mu.Lock()
-				defer mu.Unlock()
-				if from == 0 && len(p) > 20 && p[20] == uint8(Snapshot) {
-					lane[conn] = true
-				}
-				if lane[conn] && from+int64(len(p)) > at {
-					cut = true
-					return false
-				}
-				return true
-			})
-			a.p.Send([]*pb.Message{snapshot(a, b, 5, 60)})
-			ok := a.snapshotEnd()
-			mu.Lock()
-			was := cut
-			mu.Unlock()
-			if ok == was && ok {
-				t.Fatalf("cut at %d, and yet it arrived", at)
-			}
-			if !was {
-				break
-			}
-			wait.For(t, "nothing is left of it", func() bool { f, _ := os.ReadDir(b.dir); return len(f) == 0 })
-			at += 9000
-		}
-		b.next()
-		got, err := os.ReadFile(<-b.files)
-		must(t, err)
-		if !bytes.Equal(got, pattern(size)) || len(b.files) > 0 || len(b.messages) > 0 {
-			t.Error("it did not arrive once and whole")
-		}
-	}
-	t.Run("sender of an earlier version", func(t *testing.T) { test(t, earlier, current) })
-	t.Run("receiver of an earlier version", func(t *testing.T) { test(t, current, earlier) })
-}
-
 func TestSnapshot_NewerReplacesOlder(t *testing.T) {
 	testenv.Parallel(t)
 	var calls atomic.Int64

@@ -43,7 +43,7 @@ func (p *Peers) newPartialSnapshot(m *pb.Message, number uint64) *partialSnapsho
 // receive passes incoming chunks to the writer, and delivers the snapshot once it is complete. broken
 // reports that the connection failed first, so that no response can be sent.
 func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.Message) (broken bool, err error) {
-	if s.p.o.Dir == "" {
+	if s.p.beginSnapshot == nil {
 		return false, errors.New("peer: this member receives no snapshots")
 	}
 	defer conn.keepAlive()()
@@ -121,11 +121,7 @@ func (s *partialSnapshot) deliver(ctx context.Context, m *pb.Message) error {
 	if err := errors.Join(writer.Finish(staging.EntryID{Index: at.GetIndex(), Term: at.GetTerm()}), ctx.Err()); err != nil {
 		return err
 	}
-	var path string
-	if file, ok := writer.(*snapshotFile); ok {
-		path = file.finished
-	}
-	return s.p.o.SnapshotReceived(m, path)
+	return s.p.o.SnapshotReceived(m)
 }
 
 // confirm tells the sender how many bytes have arrived. The sender can free them, and resumes from that offset.

@@ -63,7 +63,7 @@ type Options struct {
 	Incarnation uint64 // number of this run; higher than that of any earlier run
 	Token       uint64 // random token of this run: see Run
 	Version     string // server version, which other members see in Status
-	Dir         string // for received snapshots; if empty, snapshots are refused
+	Dir         string // of the files that SnapshotFile names; may be empty
 
 	// Dial connects to an address of a member. Default: plain TCP to the host
 	// of an http URL.
@@ -100,9 +100,8 @@ type Options struct {
 	// received so far and its size, both uncompressed. An error ends the transfer. Default: all are admitted.
 	AdmitSnapshotChunk func(received, chunk int64) error
 
-	// SnapshotReceived receives a MsgSnap whose data is durable in file. The file
-	// belongs to the callee. Default: Deliver; SnapshotFile returns the file's name.
-	SnapshotReceived func(m *pb.Message, file string) error
+	// SnapshotReceived receives a MsgSnap whose data is durable. Default: Deliver.
+	SnapshotReceived func(m *pb.Message) error
 
 	// Leader returns the leader that this member follows, or 0. While there is one,
 	// only the leader may send a snapshot, and members that are unknown here are
@@ -130,7 +129,7 @@ type Options struct {
 	QueueBytes     int           // maximum bytes queued per channel; default 128 MiB
 	BatchBytes     int           // target size of one write to a connection; default 256 KiB
 	SnapshotRate   int64         // bytes per second to one member; default 0: no limit
-	SnapshotPause  time.Duration // how long an interrupted snapshot stays resumable; default 10 min; negative: off
+	SnapshotPause  time.Duration // how long an interrupted snapshot stays resumable; default 10 min
 	CallsMax       int           // maximum concurrent calls from one member; default 64
 	DialTimeout    time.Duration // time limit for connecting and exchanging hellos; default 5 s
 	ReadTimeout    time.Duration // how long a connection may receive nothing; default 5 s
@@ -191,7 +190,7 @@ func (o Options) withDefaults() Options {
 		o.AdmitSnapshotChunk = func(int64, int64) error { return nil }
 	}
 	if o.SnapshotReceived == nil {
-		o.SnapshotReceived = func(m *pb.Message, _ string) error { o.Deliver(m); return nil }
+		o.SnapshotReceived = func(m *pb.Message) error { o.Deliver(m); return nil }
 	}
 	if o.Leader == nil {
 		o.Leader = func() uint64 { return 0 }
@@ -299,7 +298,6 @@ func New(o Options) (*Peers, error) {
 		return nil, err
 	}
 	p := &Peers{o: o, metrics: newMetrics(o.Metrics), epoch: time.Now(), acceptor: newAcceptor(o), changed: make(chan struct{}, 1)}
-	p.beginSnapshot = func() (staging.Writer, error) { return createSnapshotFile(o.Dir) }
 	p.members.Store(&map[uint64]*member{})
 	p.mu.removed = map[uint64]bool{}
 	p.mu.handlers = map[string]Handler{}
@@ -453,7 +451,7 @@ func (p *Peers) hello(channel Channel, to uint64) hello {
 		min: versionMin, max: versionMax, channel: channel,
 		cluster: p.o.Cluster, from: p.o.ID, to: to, incarnation: p.o.Incarnation,
 		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks, infersEnds: true,
-		keepsParts: p.o.SnapshotPause > 0, hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(),
+		keepsParts: true, hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(),
 		decompresses: true, acceptsFiles: p.acceptsFiles,
 	}
 	for _, m := range p.mu.membership.Members {

@@ -97,8 +97,8 @@ func (w network) startOn(l net.Listener, id uint64, change ...func(*Options)) *n
 		}
 	}
 	o.SnapshotSent = func(_ uint64, ok bool) { n.sent <- ok }
-	o.SnapshotReceived = func(m *pb.Message, file string) error {
-		n.files <- file
+	o.SnapshotReceived = func(m *pb.Message) error {
+		n.files <- filepath.Join(n.dir, SnapshotFile(m.GetSnapshot().GetMetadata()))
 		n.messages <- m
 		return nil
 	}
@@ -116,6 +116,9 @@ func (w network) startOn(l net.Listener, id uint64, change ...func(*Options)) *n
 	var err error
 	n.p, err = New(o)
 	must(t, err)
+	if o.Dir != "" {
+		receiveFiles(n.p)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.p.Run(ctx, l) }()

@@ -13,8 +13,8 @@ import (
 	"github.com/kvorum/kvorum/internal/server/storage/staging"
 )
 
-// ReceiveInto passes each incoming snapshot to a writer from begin, instead of storing it in a file. Options.SnapshotReceived
-// then gets no file name. If acceptsFiles is set, snapshots may contain files of the sender's table. It must be called before Run.
+// ReceiveInto passes each incoming snapshot to a writer from begin. Without it, snapshots are refused. If acceptsFiles is
+// set, snapshots may contain files of the sender's table. It must be called before Run.
 func (p *Peers) ReceiveInto(begin func() (staging.Writer, error), acceptsFiles bool) {
 	p.beginSnapshot, p.acceptsFiles = begin, acceptsFiles
 }

@@ -1,20 +1,16 @@
 package peer
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-
-	"github.com/kvorum/kvorum/internal/server/storage/staging"
-	"github.com/kvorum/kvorum/internal/system/durable"
 )
 
-// A member passes snapshots to its state machine; see Peers.ReceiveInto. Other users of this package receive them as
-// files, as members of versions up to 0.7.0 do.
+// Old data directories may have received snapshots as files, which a member restores at its start. New snapshots go to
+// the state machine instead; see Peers.ReceiveInto.
 
 const (
 	partSuffix     = ".part"
@@ -48,26 +44,3 @@ func prepareDir(dir string) error {
 	}
 	return nil
 }
-
-// snapshotFile is a staging.Writer that stores a snapshot in a file.
-type snapshotFile struct {
-	*os.File
-	finished string // the final path, set by Finish
-}
-
-func createSnapshotFile(dir string) (staging.Writer, error) {
-	file, err := os.CreateTemp(dir, snapshotPrefix+"*"+partSuffix)
-	if err != nil {
-		return nil, err
-	}
-	return &snapshotFile{File: file}, nil
-}
-
-// Finish renames the file. The final name may be that of an earlier transfer, whose snapshot is not restored yet, so it
-// is not removed on an error.
-func (f *snapshotFile) Finish(at staging.EntryID) error {
-	f.finished = filepath.Join(filepath.Dir(f.Name()), SnapshotFile(&pb.SnapshotMetadata{Index: &at.Index, Term: &at.Term}))
-	return durable.Replace(f.File, f.finished, nil)
-}
-
-func (f *snapshotFile) Discard() error { return errors.Join(f.Close(), os.Remove(f.Name())) }

@@ -29,8 +29,7 @@ const (
 // when the connection breaks: Write then waits for the next connection and continues there.
 //
 // What was written to a broken connection may not have arrived, so a transfer keeps each chunk until the other
-// member has confirmed it. A member of an earlier version confirms nothing. Then no chunk is kept, and the
-// transfer ends with its connection.
+// member has confirmed it.
 type transfer struct {
 	// Immutable.
 	ctx      context.Context
@@ -48,7 +47,7 @@ type transfer struct {
 	filesEnd    int64 // offset of the end of the last write to Files; chunks up to there are sent as they are
 
 	link       *link // nil: not connected
-	resumable  bool  // the other member keeps what it has received
+	resumable  bool  // the other member has accepted the transfer, and keeps what it has received
 	sendsFiles bool  // the snapshot may contain files; see staging.Transfer
 	failure    error // why the transfer has failed
 
@@ -182,22 +181,16 @@ func (t *transfer) connect() error {
 	}
 	l := openLink(t.ctx, conn)
 	t.link = l
-	keepsParts := conn.keepsParts && t.to.p.o.SnapshotPause > 0
-	if t.resumable && !keepsParts {
-		return finalError{errors.New("peer: the other member can no longer resume snapshots")}
-	}
-	if t.sendsFiles && !conn.hello.acceptsFiles { // it was rolled back before it had confirmed anything
+	if t.sendsFiles && !conn.hello.acceptsFiles {
 		return finalError{errors.New("peer: the other member no longer accepts files in snapshots")}
 	}
 	t.sendsFiles = conn.hello.acceptsFiles
-	if keepsParts {
-		t.announce.Context = binary.BigEndian.AppendUint64(nil, t.number)
-	}
+	t.announce.Context = binary.BigEndian.AppendUint64(nil, t.number)
 	header, err := proto.Marshal(t.announce)
 	if err != nil {
 		return finalError{failure("encode snapshot message", err)}
 	}
-	if err := conn.writeFrame(frameSnapshot, header); err != nil || !keepsParts {
+	if err := conn.writeFrame(frameSnapshot, header); err != nil {
 		return err
 	}
 	if err := t.awaitConfirmation(l); err != nil {
@@ -218,8 +211,7 @@ func (t *transfer) sendChunks(l *link) error {
 		}
 		chunk := t.unconfirmed[(l.sent-t.confirmed)/chunkBytes]
 		kind, payload := frameChunk, chunk
-		isFile := l.sent+int64(len(chunk)) <= t.filesEnd
-		if l.conn.hello.decompresses && !isFile { // an earlier version would close the connection at an unknown frame
+		if isFile := l.sent+int64(len(chunk)) <= t.filesEnd; !isFile {
 			kind, payload = t.compressor.frame(chunk)
 		}
 		if err := l.conn.writeFrame(kind, payload); err != nil {
@@ -227,9 +219,6 @@ func (t *transfer) sendChunks(l *link) error {
 		}
 		l.sent += int64(len(chunk))
 		l.pace(len(payload))
-	}
-	if !t.resumable {
-		return t.confirm(t.end)
 	}
 	for len(l.confirmed) > 0 || t.end-t.confirmed > unconfirmedMax {
 		if err := t.awaitConfirmation(l); err != nil {

@@ -15,16 +15,6 @@ import (
 // open watches are checked again, and backups and following clusters pick it up as they do a new user.
 type AdminRecord = auth.Record
 
-// SupportsAdminRecords reports whether the state can contain administrative records.
-func (v *View) SupportsAdminRecords() bool { return v.Format >= adminFormat }
-
-// SupportsNoMarkers reports whether a write of the v2 API may ask for no directory markers.
-func (v *View) SupportsNoMarkers() bool { return v.Format >= adminFormat }
-
-// SupportsWitnessCertificates reports whether all members sign certificates for a witness, also after a rollback. The
-// witness then does not need the key of the CA.
-func (v *View) SupportsWitnessCertificates() bool { return v.Format >= adminFormat }
-
 // AdminRecord returns the value of a record.
 func (v *View) AdminRecord(kind, name string) (value string, ok bool) {
 	return v.auth.Record(kind, name)

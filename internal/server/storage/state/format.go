@@ -10,8 +10,8 @@ import (
 
 // A format is the set of rules by which entries are applied. It belongs to the
 // replicated state, so all members apply an entry by the same rules, whatever
-// version they run. A cluster starts with format 1; once all members support
-// the next one, the leader proposes a RaiseFormat. Formats are never lowered.
+// version they run. A cluster starts with format 1, and the leader proposes a
+// RaiseFormat for each further one. Formats are never lowered.
 //
 // Code that would change the result of an entry checks the format in force:
 //
@@ -56,6 +56,11 @@ const (
 	// queueFormat adds the commands of queues, and so makes package queueplan part of the format.
 	queueFormat = 11
 
+	// ServingFormat is the oldest format in which a member serves clients. Every version that may run beside this one
+	// supports it, so a leader raises older data to it without asking the members. Only code that applies entries has
+	// to know the earlier formats.
+	ServingFormat = queueFormat
+
 	// Format is the newest format that this version supports.
 	Format = 11
 )
@@ -63,20 +68,14 @@ const (
 // Supports reports whether a kind of command exists in the format in force.
 func (v *View) Supports(k Kind) bool { return k.existsIn(v.Format) }
 
-// SupportsTrace reports whether entries may contain commands of the kind Trace.
-func (v *View) SupportsTrace() bool { return v.Format >= limitsFormat }
-
-// SupportsClusterAlarms reports whether an alarm may concern the whole cluster instead of one member.
-func (v *View) SupportsClusterAlarms() bool { return v.Format >= originsFormat }
-
 // FormatRequest is the request of RaiseFormat. It is encoded as the format, 4
 // bytes, and the ids of the members, 8 bytes each, all big endian.
 type FormatRequest struct {
 	Format uint32 // one more than the format in force
 
-	// Members are all members of the cluster in the order of their ids. Each
-	// has confirmed that it supports the format. If a member was added since,
-	// the request is refused.
+	// Members are all members of the cluster in the order of their ids. Above
+	// ServingFormat, each has confirmed that it supports the format. If a member
+	// was added since, the request is refused.
 	Members []MemberID
 }
 

@@ -50,12 +50,6 @@ func (v *View) Published() bool {
 	return len(v.RemovedMembers()) > 0 || slices.ContainsFunc(v.Members(), func(m Member) bool { return m.Name != "" })
 }
 
-// AwaitsHistory reports whether the history ID is unknown but is about to be committed. If it is unknown otherwise,
-// the cluster has been upgraded and gets it only when the format is raised.
-func (v *View) AwaitsHistory() bool {
-	return v.Lineage.ID.IsZero() && (v.Supports(SetHistory) || !v.Published())
-}
-
 // proposeHistory records the ID that the first Publish of a cluster contains.
 func (b *batch) proposeHistory(l lineage.Lineage) {
 	if l.ID.IsZero() || b.next.Published() || !b.next.Lineage.ID.IsZero() {

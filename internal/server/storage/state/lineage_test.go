@@ -77,7 +77,7 @@ func TestHistory_IsProposedByTheFirstPublishOnly(t *testing.T) {
 		}
 	}
 	a, b := current.View(), upgraded.View()
-	if a.Lineage.ID != (lineage.ID{1}) || !b.Lineage.ID.IsZero() || b.AwaitsHistory() || a.Checksum != b.Checksum {
+	if a.Lineage.ID != (lineage.ID{1}) || !b.Lineage.ID.IsZero() || a.Checksum != b.Checksum {
 		t.Errorf("IDs %v and %v, checksums %x and %x", a.Lineage.ID, b.Lineage.ID, a.Checksum, b.Checksum)
 	}
 }
@@ -142,7 +142,7 @@ func TestHistory_OfRestoredDataLinksToTheSource(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if !f.View().AwaitsHistory() {
+	if !f.View().Lineage.ID.IsZero() {
 		t.Error("the restored data have an ID before the first start")
 	}
 	f.publish(Run{1, 1, 11, false}, 2)

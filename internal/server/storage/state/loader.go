@@ -59,12 +59,9 @@ type Loader struct {
 	holdsFormat bool
 }
 
-// heldFormat is the oldest format that has everything that a Loader writes. Versions from 0.4.0 on support it.
-const heldFormat = adminFormat
-
-// HoldFormat makes Finish keep the format of the source, which it takes from Genesis.Format, instead of using the newest. If that
-// format cannot store the loaded data, Finish uses the oldest that can. Like any other cluster, the new one then raises its
-// format only when all members support that and none holds it.
+// HoldFormat makes Finish keep the format of the source, which it takes from Genesis.Format, instead of using the newest.
+// Finish uses at least ServingFormat. Like any other cluster, the new one then raises its format only when all members
+// support that and none holds it.
 func (l *Loader) HoldFormat() { l.holdsFormat = true }
 
 // loadBytes is the size of the batches that a Loader commits.
@@ -431,7 +428,7 @@ func (l *Loader) addGenesis(g Genesis) error {
 		b.fork(lineage.Lineage{}, 0) // the source has no history ID
 	}
 	if l.holdsFormat {
-		g.Format = min(max(g.Format, heldFormat), Format)
+		g.Format = min(max(g.Format, ServingFormat), Format)
 	} else {
 		g.Format = Format
 	}

@@ -6,9 +6,6 @@ import (
 	"github.com/kvorum/kvorum/internal/server/storage/state/internal/auth"
 )
 
-// SupportsPublicTokenKeys reports whether tokens are verified by public keys, in place of shared secrets.
-func (v *View) SupportsPublicTokenKeys() bool { return v.Format >= adminFormat }
-
 // PublicKeyID returns the TokenKey.ID of a public key.
 func PublicKeyID(public []byte) uint64 { return auth.PublicKeyID(public) }
 

@@ -44,15 +44,9 @@ func (l literal) Format(s fmt.State, verb rune) {
 	}
 }
 
-// parsePlainJSON returns numbers as float64, and null as nil.
-func parsePlainJSON(text string) (v any, err error) {
-	err = json.Unmarshal([]byte(text), &v)
-	return v, err
-}
-
 func parseJSON(text string) (v any, err error) {
 	if !json.Valid([]byte(text)) {
-		return parsePlainJSON(text) // names the cause
+		return nil, json.Unmarshal([]byte(text), &v) // names the cause
 	}
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()

@@ -34,9 +34,6 @@ type Input struct {
 type Template struct {
 	File  string
 	Confd bool // the dialect, unless the functions that the template calls select the other one
-
-	// Legacy makes the native dialect return the results of version 0.2.
-	Legacy bool
 }
 
 // Check returns an error if the template cannot be parsed.
@@ -68,7 +65,7 @@ func (t Template) parse(in Input) (*template.Template, error) {
 		}
 		return parsed
 	}
-	native, confd := nativeFuncs(in, t.Legacy), confdFuncs(in, t.Confd)
+	native, confd := nativeFuncs(in), confdFuncs(in, t.Confd)
 	dialects := []*template.Template{with(native).Option("missingkey=error"), with(confd)}
 	if t.Confd {
 		slices.Reverse(dialects)
@@ -129,12 +126,12 @@ func (x *index) below(prefix string) []string {
 // isMarker reports whether a key marks a directory of the v2 API.
 func isMarker(name string) bool { return strings.HasSuffix(name, "/") }
 
-func nativeFuncs(in Input, legacy bool) template.FuncMap {
+func nativeFuncs(in Input) template.FuncMap {
 	f := in.Keys
 	x := &index{keys: f.Keys, onAccess: in.OnKeyAccess}
 	// relative accepts "/lb/a" and "/a" for the key a in the folder /lb/, unless real names begin with a slash.
 	relative := func(name string) string {
-		if legacy || f.Prefix == "" || !strings.HasPrefix(name, "/") || len(x.below("/")) > 0 {
+		if f.Prefix == "" || !strings.HasPrefix(name, "/") || len(x.below("/")) > 0 {
 			return name
 		}
 		if rest, ok := strings.CutPrefix(name, f.Prefix); ok {
@@ -149,7 +146,7 @@ func nativeFuncs(in Input, legacy bool) template.FuncMap {
 		}
 		return ranks
 	})
-	funcs := template.FuncMap{
+	return template.FuncMap{
 		"key": func(name string) (string, error) {
 			value, exists := x.value(relative(name))
 			if !exists {
@@ -173,16 +170,10 @@ func nativeFuncs(in Input, legacy bool) template.FuncMap {
 					all = append(all, x.pair(name))
 				}
 			}
-			if !legacy {
-				slices.SortFunc(all, func(a, b Pair) int { return ranks()[a.Key] - ranks()[b.Key] })
-			}
+			slices.SortFunc(all, func(a, b Pair) int { return ranks()[a.Key] - ranks()[b.Key] })
 			return all
 		},
 		"split": func(separator, text string) []string { return strings.Split(text, separator) },
 		"join":  func(separator string, parts []string) string { return strings.Join(parts, separator) },
 	}
-	if legacy {
-		funcs["json"] = parsePlainJSON
-	}
-	return funcs
 }

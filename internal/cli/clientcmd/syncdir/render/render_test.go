@@ -100,19 +100,6 @@ func TestExecute_OrderAndNames(t *testing.T) {
 	}
 }
 
-func TestExecute_Legacy(t *testing.T) {
-	keys := map[string]string{"a": "set", "j": `{"n":2.50,"none":null}`}
-	for i := range 11 {
-		keys[fmt.Sprint("l/", i)] = fmt.Sprint(i, " ")
-	}
-	const text = `{{range keys "l/"}}{{.Value}}{{end}}{{keyOr "/a" "x"}} {{exists "/a"}} {{len (keys "/")}} ` +
-		`{{with json (key "j")}}{{.n}} {{printf "%T" .n}} {{gt .n 2.0}} {{.none}}{{end}}`
-	const want = "0 1 10 2 3 4 5 6 7 8 9 x false 0 2.5 float64 true <no value>"
-	if got, err := execute(t, Template{Legacy: true}, text, keys); got != want || err != nil {
-		t.Errorf("the template returns %q, %v; want %q", got, err, want)
-	}
-}
-
 func BenchmarkExecute_NestedLoops(b *testing.B) {
 	for _, n := range []int{10_000, 100_000} {
 		keys := map[string]string{}

@@ -21,7 +21,6 @@ final class Batch {
     private final List<Job> jobs;
     private final String prefix = UUID.randomUUID().toString();
     private final List<Enqueued> results = new ArrayList<>();
-    private boolean batches = true; // until a server of an earlier version has lacked their route
 
     Batch(Transport transport, String queue, List<Job> jobs) {
         this.transport = transport;
@@ -32,15 +31,10 @@ final class Batch {
     List<Enqueued> send() throws EnqueueException, InterruptedException {
         Kvorum.Failure cause = null;
         while (results.size() < jobs.size() && cause == null) {
-            int count = batches ? fitting() : 1;
+            int count = fitting();
             try {
-                if (batches) sendBatch(count);
-                else sendSingle();
+                sendBatch(count);
             } catch (Kvorum.Failure e) {
-                if (batches && lacksRoute(e)) {
-                    batches = false;
-                    continue;
-                }
                 cause = e;
                 fail(count, isRefusal(e) ? Status.REFUSED : Status.UNCERTAIN, e.getMessage());
             }
@@ -54,11 +48,6 @@ final class Batch {
             }
         }
         return List.copyOf(results);
-    }
-
-    /** A proxy with a namespace responds to an unknown path with status 403. */
-    private static boolean lacksRoute(Kvorum.Failure e) {
-        return e.status == 404 || e.status == 405 || (e.status == 403 && e.getMessage().contains("does not serve this path"));
     }
 
     /**
@@ -95,13 +84,6 @@ final class Batch {
             if (result.get("status").equals("refused")) fail(1, Status.REFUSED, String.valueOf(result.get("error")));
             else add(Json.asLong(result.get("id")), result.get("status").equals("duplicate"));
         }
-    }
-
-    private void sendSingle() throws Kvorum.Failure, InterruptedException {
-        var job = jobs.get(results.size());
-        var request = new Request("POST", path).body(job.body).with("delay", job.delaySeconds).with("attempts", job.attempts);
-        var added = transport.sendForJson(request.with("id", id(results.size())).with("id_ttl", idSeconds(job)));
-        add(Json.asLong(added.get("id")), Boolean.TRUE.equals(added.get("duplicate")));
     }
 
     /** Unlike the idempotency key, an ID also recognizes a repetition after a cutover. */
