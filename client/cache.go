@@ -25,8 +25,8 @@ type cacheContent struct {
 	Prefix []byte      `json:"prefix"`
 	Keys   [][2][]byte `json:"keys"` // names and values
 
-	History lineage.ID      `json:"history,omitzero"` // of the store that had the keys; 0.6.0 neither writes nor reads it
-	Release release.Outline `json:"release,omitzero"` // since 0.9.0
+	History lineage.ID      `json:"history,omitzero"` // of the store that had the keys; old caches lack it
+	Release release.Outline `json:"release,omitzero"` // old caches lack it
 }
 
 func (c cache) load() (release.Content, error) {

@@ -85,7 +85,7 @@ const cacheDelay = 2 * time.Second
 // Each part of a key's name selects a field, a map entry, or an element of a slice (0, 1, 2 and so on): db/max_conns sets
 // DB.MaxConns. Case, hyphens and underscores do not matter, and keys without a field are logged. The tag kvorum:"NAME"
 // gives a field an exact name, and kvorum:"-" omits it. A value can be a string, []byte, bool, number, [time.Duration] or
-// [encoding.TextUnmarshaler], or a pointer to one. docs/file-formats.md says how the values and names of a file are read.
+// [encoding.TextUnmarshaler], or a pointer to one. docs/reference/file-formats.md says how the values and names of a file are read.
 func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptions[T]) (_ *Folder[T], err error) {
 	if !strings.HasSuffix(prefix, "/") {
 		return nil, failed(ctx, "follow", prefix, errors.New("the prefix must end with a slash"))

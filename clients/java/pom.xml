@@ -6,7 +6,7 @@
 
   <groupId>io.github.kvorum</groupId>
   <artifactId>kvorum</artifactId>
-  <version>0.11.0</version>
+  <version>0.12.0</version>
 
   <name>kvorum</name>
   <description>Keys, configuration, service discovery, locks and job queues of a kvorum cluster</description>

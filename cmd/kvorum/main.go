@@ -1,4 +1,4 @@
-// On macOS, SSL_CERT_FILE and SSL_CERT_DIR must not replace the system's roots, which earlier releases always trust.
+// On macOS, SSL_CERT_FILE and SSL_CERT_DIR must not replace the system's roots.
 //go:debug x509sslcertoverrideplatform=0
 
 // Command kvorum is both server and client, chosen by subcommand or by the name

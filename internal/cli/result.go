@@ -75,7 +75,7 @@ func WantsJSON(cmd *cobra.Command) bool {
 		return false
 	}
 	variable, name := variableFor(root.PersistentFlags(), f.Name)
-	// The variable was probably set for etcdctl, and scripts of 0.6.0 parse the text of the other commands in spite of it.
+	// The variable was probably set for etcdctl, and scripts parse the text of the other commands in spite of it.
 	if name == "ETCDCTL_WRITE_OUT" && !isInEtcdctl(cmd) {
 		variable = ""
 	}

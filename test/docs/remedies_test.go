@@ -23,7 +23,7 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	r.run(t, "kvorum del /config/colour && kvorum put /other 1 && kvorum put /config/added 1 && kvorum compaction 4")
 
 	_, err := r.try(t.Context(), r.env, "kvorum restore-prefix /config/ --at 2")
-	title := regexp.MustCompile(`see "(.*)" in the manual \(docs/backup.md\)`).FindStringSubmatch(fmt.Sprint(err))
+	title := regexp.MustCompile(`see "(.*)" in the manual \(docs/guides/backup.md\)`).FindStringSubmatch(fmt.Sprint(err))
 	if title == nil {
 		t.Fatalf("restore-prefix names no section: %v", err)
 	}

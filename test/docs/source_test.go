@@ -31,16 +31,17 @@ func sourceFiles(t *testing.T, extensions ...string) (names []string) {
 	return names
 }
 
-var manualPage = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
+var manualPage = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b(#[\w-]+)?`)
 
-// TestPages_ThatProgramsNameExist checks the pages that messages, comments, alerts and manifests refer to.
+// TestPages_ThatProgramsNameExist checks the pages and sections that messages, comments, alerts and manifests refer to.
 func TestPages_ThatProgramsNameExist(t *testing.T) {
 	found := 0
 	for _, name := range sourceFiles(t, ".go", ".yaml", ".json", ".jsx", ".service") {
-		for _, page := range manualPage.FindAllString(read(t, "../../"+name), -1) {
+		for _, address := range manualPage.FindAllString(read(t, "../../"+name), -1) {
 			found++
-			if _, err := os.Stat("../../" + page); err != nil {
-				t.Errorf("%s names %s, which does not exist", name, page)
+			page, anchor, _ := strings.Cut(address, "#")
+			if text, err := os.ReadFile("../../" + page); err != nil || (anchor != "" && !anchors(string(text))[anchor]) {
+				t.Errorf("%s names %s, which does not exist", name, address)
 			}
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // TestCommands_Exist checks the subcommands and flags of each kvorum command in the manual, also in prose and tables.
 func TestCommands_Exist(t *testing.T) {
 	c, checked := syntaxChecker{process.Binary(t), map[string]string{}}, 0
-	for _, document := range append(manualPages(t), "../../PUBLISHING.md", "../../README.md", "../../CHANGELOG.md", "../../CHANGELOG-ARCHIVE.md") {
+	for _, document := range append(manualPages(t), "../../PUBLISHING.md", "../../README.md", "../../CHANGELOG.md") {
 		for _, s := range steps(read(t, document)) {
 			for _, m := range own.FindAllStringSubmatch(s.command, -1) {
 				if m[1] != "kvorum" {

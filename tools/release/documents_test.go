@@ -12,7 +12,7 @@ func TestDocuments_LinksLeadToInstalledFiles(t *testing.T) {
 	if err := writeDocuments("../..", dir); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"deploy/monitoring/alerts.yaml", "deploy/monitoring/dashboard.json", "deploy/kubernetes/kustomization.yaml", "docs/backup.md", "docs/guides/backup.md", "LICENSE"} {
+	for _, name := range []string{"deploy/monitoring/alerts.yaml", "deploy/monitoring/dashboard.json", "deploy/kubernetes/kustomization.yaml", "docs/guides/backup.md", "LICENSE"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
 		}

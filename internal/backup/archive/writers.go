@@ -23,7 +23,7 @@ import (
 // writer.
 //
 // The links of one lineage normally form a line. If two writers have saved changes that the other does not continue,
-// the lineage has forked, and each end is a Branch. Earlier versions ignore links, and their files have none: such
+// the lineage has forked, and each end is a Branch. Files of early versions have no links: such
 // files belong to every branch.
 //
 // WR1: a writer names only changes that it has compared with its own data, unless compaction prevents that. In that

@@ -100,7 +100,7 @@ func (c *Client) Reconnect() {
 }
 
 // CurrentHeader makes the routes that browse keys linearizable. A member that cannot confirm that its data is current
-// then responds with status 503, instead of with that data. Versions before 0.7 ignore it.
+// then responds with status 503, instead of with that data.
 const CurrentHeader = "Kvorum-Current"
 
 // StaleHeader marks a response whose data may be outdated. Its value is their age in seconds.

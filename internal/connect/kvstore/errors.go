@@ -45,7 +45,7 @@ func Invalid(field, format string, args ...any) *Error {
 	return &Error{Status: http.StatusBadRequest, Message: field + " " + fmt.Sprintf(format, args...), Field: field}
 }
 
-// Exceeded returns the error for a request beyond a limit that docs/limits.md names. The text gives the remedy.
+// Exceeded returns the error for a request beyond a limit that docs/reference/limits.md names. The text gives the remedy.
 func Exceeded(limit, format string, args ...any) *Error {
 	message := fmt.Sprintf("the limit %s is reached: %s", limit, fmt.Sprintf(format, args...))
 	return &Error{Status: http.StatusTooManyRequests, Message: message, Exceeded: limit}

@@ -15,7 +15,7 @@ const predictionAge = 30 * time.Second
 // It is safe for concurrent use.
 //
 // A wrong "no" is worse than a denial, because the client would then ignore a rollout or a folder's stages. And the permissions
-// that a client sees may be wrong behind a namespace: proxies before 0.10.0 ignore extension.ClipHeader, and etcd's proxy shows permissions
+// that a client sees may be wrong behind a namespace: etcd's proxy ignores extension.ClipHeader, and shows permissions
 // with the namespace. So a Predictor relies on them only if the server confirms that they are whole, and if they also explain the
 // access that the client is known to need.
 type Predictor struct {

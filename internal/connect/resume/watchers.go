@@ -156,7 +156,7 @@ func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 	switch {
 	case w == nil:
 		return r.WatchId == noID, nil
-	case r.Canceled && loginError(r) != nil: // kvorum before 0.7.0, after a change of authentication
+	case r.Canceled && loginError(r) != nil: // after a change of authentication
 		return false, loginError(r)
 	case r.Canceled:
 		delete(ws.running, w.memberID)

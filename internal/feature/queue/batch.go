@@ -118,7 +118,7 @@ type batchJob struct {
 
 // batchResponse is the response of that route.
 type batchResponse struct {
-	Results []batchResult `json:"results" doc:"In the order of the jobs. At etcd and earlier versions, it may cover only the first ones: send the others again."`
+	Results []batchResult `json:"results" doc:"In the order of the jobs. At etcd, it may cover only the first ones: send the others again."`
 }
 
 type batchResult struct {

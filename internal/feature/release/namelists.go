@@ -17,7 +17,7 @@ import (
 // with the square of the fleet. So a large stage divides the names by their hash into name lists, which no machine watches.
 // A machine that is not selected yet reads its own list once in each stage. One that is selected remains so, and reads none.
 //
-// state/rollout still names the machines that cannot read lists: pollers, and agents before version 0.8.0.
+// state/rollout still names the machines that cannot read lists, such as pollers.
 
 // ListNames is the average length of a name list. A stage with fewer machines has no lists.
 const ListNames = 256

@@ -56,7 +56,7 @@ type Record struct {
 	Observation Observation `json:"observation,omitzero"` // the last that a running rollout has begun
 
 	// Without names the subfolders that had releases of their own. The pages still list their keys, but the values are
-	// not stored. Version 0.6.0 would otherwise delete those keys in a rollback; now it fails if their values differ.
+	// not stored.
 	Without [][]byte     `json:"without,omitempty"`
 	Merge   *MergeRecord `json:"merge,omitempty"` // nil without such subfolders, and before version 0.8.0
 }
@@ -97,8 +97,8 @@ type StageCourse struct {
 	Problem string   `json:"problem,omitempty" doc:"In a forecast: why the rollout would be rejected."`
 }
 
-// A MergeRecord is the part of a record that concerns subfolders with releases. Versions before 0.8.0 ignore it and
-// may delete its pages, so every reader must tolerate their loss.
+// A MergeRecord is the part of a record that concerns subfolders with releases. Versions before 0.8.0 may
+// have deleted its pages, so every reader must tolerate their loss.
 type MergeRecord struct {
 	Subfolders [][]byte `json:"subfolders"`          // MergeBase.subfolders
 	Base       []Blob   `json:"base,omitempty"`      // the pages of MergeBase.values; the values are not stored

@@ -55,7 +55,7 @@ const (
 	AnyUser = "any user"
 )
 
-// Consistency says how current the response of a route is. docs/api.md explains the values.
+// Consistency says how current the response of a route is. docs/reference/api.md explains the values.
 type Consistency string
 
 // The consistencies of routes.

@@ -36,7 +36,7 @@ type Router struct {
 	Others http.Handler
 }
 
-var errPath = kvstore.Errorf(http.StatusNotFound, "there is no such path; docs/api.md lists them")
+var errPath = kvstore.Errorf(http.StatusNotFound, "there is no such path; docs/reference/api.md lists them")
 
 // Handler returns the handler of all routes.
 func (ro Router) Handler() http.Handler {

@@ -73,7 +73,7 @@ func (c *Cluster) AddFindingsOf(minority *Cluster) {
 	for _, t := range minority.Todo {
 		same := func(other Todo) bool { return other.ID == t.ID && other.Title == t.Title }
 		if t.ID == "" || slices.Contains(fromIsolation, t.ID) || slices.ContainsFunc(c.Todo, same) {
-			continue // without an ID, which older versions omit, the cause is unknown
+			continue // without an ID, the cause is unknown
 		}
 		if reporter != nil {
 			t.Text += " (Reported by " + reporter.label() + ", which reaches no quorum.)"

@@ -9,7 +9,7 @@ import (
 
 // This file is the one definition of a working member: it responds, its log advances, and it agrees with the leader
 // on who leads, who the members are, and which lineage they share. Missing facts count in a member's favor, because a
-// busy member may report late and an older version reports less.
+// busy member may report late.
 
 // Problem is why a member that responds does not work. It is also the ID of the finding.
 type Problem string

@@ -85,7 +85,7 @@ type Recorder struct {
 // New returns a Recorder whose metrics r exports.
 func New(r *metric.Registry) *Recorder {
 	l := &Recorder{start: time.Now().Add(-1)} // no Moment is 0
-	family := r.Histograms("kvorum_write_stage_seconds", "Time that writes of this member's clients spend in each stage; see docs/tracing.md.", metric.Doubling(0.0001, 18), "stage")
+	family := r.Histograms("kvorum_write_stage_seconds", "Time that writes of this member's clients spend in each stage; see docs/reference/tracing.md.", metric.Doubling(0.0001, 18), "stage")
 	for s := range l.stages {
 		l.stages[s] = family.With(Stage(s).String())
 	}

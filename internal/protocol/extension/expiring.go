@@ -9,7 +9,7 @@ import (
 // messages cannot express that.
 //
 // A client sends ExpiringHeader with an unsorted, unfiltered request that has a range end. The response then has an
-// additional field with one bit for each key. Proxies pass on both; etcd and earlier versions ignore the header.
+// additional field with one bit for each key. Proxies pass on both; etcd ignores the header.
 
 // expiringField is a number that RangeResponse does not use.
 const expiringField = 1000

@@ -18,7 +18,7 @@ import (
 // is granted whichever branch runs, and members of all versions can apply them. The response has an additional field with the
 // granted TTL, unless the lease already existed.
 //
-// A server may omit the grant: etcd and earlier versions ignore the header, and a member ignores it if it would reject the grant.
+// A server may omit the grant: etcd ignores the header, and a member ignores it if it would reject the grant.
 // The put then fails because its lease is not found, and the client sends the two requests one after the other.
 //
 // The grant travels with the transaction, and not the reverse, so that every proxy with a namespace sees the keys.

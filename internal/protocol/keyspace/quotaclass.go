@@ -13,7 +13,7 @@ import (
 //	ReleaseWatcher  the watched range  a user's watchers  it must not displace the watcher of another agent's folder
 //	a write         ReserveHeader      a prefix           it takes writes to empty a full queue, or to end a rollout
 //
-// Each mark is part of the request, so it passes through proxies and needs no stored field. etcd and earlier versions ignore
+// Each mark is part of the request, so it passes through proxies and needs no stored field. etcd ignores
 // it. Any client can claim any class, so each class has a limit too.
 
 // QuotaClass is the purpose of a lease or a watcher.

@@ -59,7 +59,7 @@ func Choose(own Choice, votes []Vote, configured int) Choice {
 		return Choice{Lineage: l}
 	}
 
-	// A standby of version 0.8 does not name its source. So the client of a superseded cluster chooses as a new one does.
+	// The data of a standby may not name its source. So the client of a superseded cluster chooses as a new one does.
 	if own.ID.IsZero() || isSuperseded {
 		if l, ok := t.newest(func(l Lineage) bool { return l.ID != own.ID && !own.succeeds(l) }); ok {
 			return Choice{Lineage: l, Provisional: true}

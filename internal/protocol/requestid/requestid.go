@@ -1,7 +1,7 @@
 // Package requestid defines how a client identifies a write, so that the cluster executes it once however often it is
 // sent. docs/decisions/0030-request-ids.md states the rules R1 to R8.
 //
-// Proxies forward the headers; etcd and earlier versions ignore them.
+// Proxies forward the headers; etcd ignores them.
 package requestid
 
 import (

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// callTokenUses asks a member which login tokens are in use. Members of 0.4.0 and earlier do not serve it.
+// callTokenUses asks a member which login tokens are in use.
 const callTokenUses = "token-uses"
 
 const (

@@ -230,8 +230,7 @@ func (c *changes) resume(ctx context.Context) error {
 		return err
 	}
 	return withClaim(c.member, all, c.last, func(cl claimant) error {
-		// If there is a second writer, start a new chain. Earlier versions of kvorum ignore writer IDs, and would
-		// otherwise mix both writers' changes in a restore.
+		// If there is a second writer, start a new chain. No chain then mixes the changes of both.
 		_, forked := cl.claim.Rival(all, time.Now())
 		begins := forked && !c.last.IsChanges()
 		c.last, c.saved, c.index = archive.Backup{}, summary{}, 0

@@ -27,7 +27,7 @@ type joinRequest struct {
 	// Rejoin extends Replace to a member that has not published itself. It may have acknowledged entries already.
 	Rejoin bool `json:"rejoin,omitempty"`
 
-	// Quota is the storage quota of the new member in bytes. It is negative for none, and 0 from earlier versions.
+	// Quota is the storage quota of the new member in bytes. It is negative for none.
 	Quota int64 `json:"quota,omitempty"`
 }
 

@@ -86,7 +86,7 @@ type Identity struct {
 	Others string `json:"others,omitempty"`
 
 	// Host is the address at which the cluster knows a member that has chosen it without a setting. Package config reads
-	// it too. Versions before 0.10.0 drop it.
+	// it too.
 	Host string `json:"host,omitempty"`
 
 	// Removed is set when the removal of the member from its cluster is

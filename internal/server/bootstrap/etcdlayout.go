@@ -18,7 +18,7 @@ import (
 const markText = "This directory has the data of kvorum, which etcd cannot read.\n" +
 	"This file keeps etcd from starting an empty store here.\n"
 
-// linkedNames are the files for which a data directory with etcd's layout has links. Scripts and versions up to 0.4.0
+// linkedNames are the files for which a data directory with etcd's layout has links. Scripts
 // look for them in the data directory itself.
 var linkedNames = []string{
 	datadir.Identity, datadir.Table, datadir.Log, datadir.Received, floorName, datadir.Certificates, "audit.log",

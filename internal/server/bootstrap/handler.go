@@ -42,7 +42,7 @@ const (
 	// tokenHeader contains the --initial-cluster-token of a member, escaped.
 	tokenHeader = "Kvorum-Cluster-Token"
 
-	// spaceHeader contains the results of HandlerOptions.Space, separated by a space. Versions before 0.10.0 omit it.
+	// spaceHeader contains the results of HandlerOptions.Space, separated by a space.
 	spaceHeader = "Kvorum-Space"
 )
 

@@ -7,7 +7,7 @@ import (
 )
 
 // Release is the version of this source. Raise it with the first change after a release.
-const Release = "v0.11.0"
+const Release = "v0.12.0"
 
 // The versions that clients and other members see. Clients parse them as three numbers and choose
 // features by them, so they are the versions of etcd whose API is served.

@@ -41,7 +41,7 @@ func (l Limit) Allows(pairs int, bytes int64) bool {
 	return copies*bytes+pairOverhead*int64(pairs) <= int64(l)
 }
 
-// MessageBytes is the size of the largest message that the client receives. It only matters for older members, and
+// MessageBytes is the size of the largest message that the client receives. It only matters for etcd, and
 // when concurrent writes outdate an estimate, so it is higher than what Allows accepts.
 func (l Limit) MessageBytes() int {
 	const unestimated = 20 << 20 // members do not estimate smaller responses in all cases

@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 )
 
-// isSuspended reports whether the server lists a user as suspended. etcd and earlier versions have no such list.
+// isSuspended reports whether the server lists a user as suspended. etcd has no such list.
 func isSuspended(ctx context.Context, a *cli.App, s *cli.Session, name string) bool {
 	if a.Called == cli.Etcdctl {
 		return false

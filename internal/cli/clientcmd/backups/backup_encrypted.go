@@ -55,7 +55,7 @@ func backupByServer(a *cli.App, cmd *cobra.Command, to *archive.Archive, locatio
 			return rejected("the server created one, but its directory of this name is not shared with this machine")
 		}
 		b := all.Backups[i]
-		if !b.Encrypted { // a server of an earlier version does not check
+		if !b.Encrypted {
 			return rejected("the server created one without encryption: delete %s*", b.ID())
 		}
 		cli.SetResult(cmd, b)

@@ -36,7 +36,7 @@ The result is a single-member cluster. If etcd had several members, stop them al
 name all their directories, or copies of them: the most up-to-date one is imported.
 
 A server can instead convert the directory in place, and keep the cluster: see
-docs/replace-etcd.md. With --check, this command only reports whether that will work and
+docs/etcd/replace-etcd.md. With --check, this command only reports whether that will work and
 how much disk space it needs. etcd may be running then. Add "--" and the flags of etcd to
 check them too, and to compare the keys with those of the other members. After "--", the
 ETCD_* variables apply as well.`,

@@ -95,7 +95,7 @@ func prepareForServer(cmd *cobra.Command, o *cli.RestoreOptions) (finish func(),
 		}
 		o.DataDir, link = settings.DataDir, o.Name+".etcd"
 		if hasMember(o.DataDir) && isAbsent(link) {
-			// As in etcd and kvorum 0.1.0, a script may restore, delete NAME.etcd and restore again.
+			// As in etcd, a script may restore, delete NAME.etcd and restore again.
 			fmt.Fprintf(w, "Warning: %s already contains data, which a server without --data-dir "+
 				"still uses. Restoring to %s instead.\n", o.DataDir, link)
 			given, o.DataDir, link = link, link, ""
@@ -136,8 +136,8 @@ func warnWithoutAuth(ctx context.Context, w io.Writer, o restore.Options) {
 	}
 }
 
-// linkDataDir makes NAME.etcd in the working directory a link to a restored data directory. That is where etcd and
-// kvorum 0.1.0 restore to, and a script that starts a server there would otherwise get an empty store.
+// linkDataDir makes NAME.etcd in the working directory a link to a restored data directory. That is where etcd
+// restores to, and a script that starts a server there would otherwise get an empty store.
 func linkDataDir(w io.Writer, link, dataDir string) {
 	target, err := filepath.Abs(dataDir)
 	if err == nil {
@@ -282,7 +282,7 @@ func printNextSteps(out io.Writer, dataDir, previous string, chosen, inPod bool)
 			warnOfNewAuthority(out, dataDir)
 		}
 		fmt.Fprintln(out, "If this is the state that you expect, delete the volumes of the other members, and then start all members.\n"+
-			"The empty ones join this one. See \"Restore a backup\" in docs/kubernetes.md.")
+			"The empty ones join this one. See \"Restore a backup\" in docs/guides/kubernetes.md.")
 		return
 	}
 	fmt.Fprint(out, procedure.StartRestored(local.StartCommand(dataDir, dataDir)))

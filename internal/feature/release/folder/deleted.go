@@ -13,7 +13,7 @@ import (
 // deletedFile records the access of the files and directories that WriteWith has deleted, if it was not the default. A key may
 // return long after its Undo was discarded, as in the rollback of a promoted release, and a password must then not become
 // readable by everyone. The record has no content, because a deleted secret must leave the disk. It is not part of
-// StateFile, in which earlier versions reject unknown fields.
+// StateFile, in which readers reject unknown fields.
 const deletedFile = ".kvorum-deleted"
 
 // deletionsMax limits the entries that deletedFile retains of earlier writes.

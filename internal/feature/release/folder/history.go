@@ -6,7 +6,7 @@ import (
 )
 
 // historyComment matches the history ID among a document's leading comments. The ID is stored as a comment because
-// earlier versions would read a new field as a key. JSON documents therefore have none.
+// a further field would be read as a key. JSON documents therefore have none.
 var historyComment = regexp.MustCompile(`\A(?:\x{feff})?(?:#.*\n)*?# history: ([0-9a-f]{32})\r?\n`)
 
 // historyLine returns the comment with the history ID of a folder, or "".

@@ -5,13 +5,12 @@
 //
 //   - The private copy is below Root and the name of its folder, so that it can be granted with that folder. It is
 //     written only while authentication is enabled.
-//   - The shared copy is among the other services, where one grant covers the reports of all folders. Versions up to
-//     0.5.0 know only this one.
+//   - The shared copy is among the other services, where one grant covers the reports of all folders.
 //
 // Writers and readers use the copies that their permissions allow.
 //
 // Of several processes with the same machine name and target, one owns the report. The others are its twins. They keep a
-// mark alive beside it, which is an instance without a report, so versions up to 0.6.0 ignore it.
+// mark alive beside it, which is an instance without a report.
 //
 //	MA1: a report is not rewritten while its keys are unchanged; readers compare it with the store.
 //	MA2: with authentication, the shared copy does not contain the text of an error, which may quote values.

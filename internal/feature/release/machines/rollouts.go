@@ -25,7 +25,7 @@ type Trial struct {
 	Broken  bool
 }
 
-// The fields for rollouts are stored as tags, and the error of a trial as the note. Earlier versions ignore both.
+// The fields for rollouts are stored as tags, and the error of a trial as the note.
 const (
 	stagedTag       = "staged"
 	tryingTag       = "trying"

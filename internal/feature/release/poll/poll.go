@@ -56,8 +56,8 @@ type version struct {
 	// those of the earlier store, so that the loss is still detected after the rollout (lostpoll.go).
 	revision, keys int64
 
-	// digest identifies the keys and values, because a restored store reuses revisions. It is 0 if it is unknown. Earlier members
-	// accept only versions with five fields, so the last field has the round for a candidate, and the digest otherwise.
+	// digest identifies the keys and values, because a restored store reuses revisions. It is 0 if it is unknown. Version 0.11.0
+	// accepts only versions with five fields, so the last field has the round for a candidate, and the digest otherwise.
 	digest int
 }
 

@@ -17,7 +17,7 @@ const (
 	headerBytesMax = 2048
 )
 
-// The descriptions of the headers, for routes. They are not parameters, because earlier servers reject unknown ones.
+// The descriptions of the headers, for routes.
 var (
 	ProcessHeader = route.Text(processHeader,
 		"Identifies one of a service's processes on a machine. A form with host, id, name, helper and group.")

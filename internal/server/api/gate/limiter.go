@@ -15,7 +15,7 @@ import (
 // A limit is a reason to reject a request. Clients match on etcd's error texts, which several limits share, so the
 // metrics and the log name the limit instead.
 type limit struct {
-	name   string // the value of the label "limit", as in docs/limits.md
+	name   string // the value of the label "limit", as in docs/reference/limits.md
 	fault  *fault.Fault
 	remedy string
 }
@@ -63,7 +63,7 @@ type rejections struct {
 
 func newLimiter(o Options) *Limiter {
 	l := &Limiter{timeout: o.Timeout, log: o.Logger, rejections: map[*limit]*rejections{}}
-	counters := o.Metrics.Counters("kvorum_limited_requests_total", "Requests rejected by a limit, by limit name; see docs/limits.md.", "limit")
+	counters := o.Metrics.Counters("kvorum_limited_requests_total", "Requests rejected by a limit, by limit name; see docs/reference/limits.md.", "limit")
 	for _, one := range allLimits {
 		l.rejections[one] = &rejections{count: counters.With(one.name)}
 	}

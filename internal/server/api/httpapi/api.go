@@ -1,5 +1,5 @@
 // Package httpapi has the routes below /api/v1 that need a member's own state, such as the history of keys and the
-// health of the cluster. Package router serves them, and docs/api.md describes them.
+// health of the cluster. Package router serves them, and docs/reference/api.md describes them.
 //
 // A request is admitted, checked and recorded like the request of etcd's API that reads or
 // changes the same: see gate.Calls.

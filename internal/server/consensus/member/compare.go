@@ -97,8 +97,8 @@ func (c checksums) handleChecksums(ctx context.Context, _ uint64, body []byte) (
 	return response, nil
 }
 
-// hashedKeys is the ComparedAt.Compacted value for a hash of keys that is independent of compaction. Older versions
-// send their actual compacted revision, which is at least -1, so the two kinds of hash are never compared.
+// hashedKeys is the ComparedAt.Compacted value for a hash of keys that is independent of compaction. A real
+// compacted revision is at least -1.
 const hashedKeys state.Revision = -2
 
 // own returns the stored checksums of this member. If at is not 0 and can

@@ -55,5 +55,5 @@ func (t transfers) transfer(ctx context.Context, to state.MemberID) error {
 func (t transfers) notifyChosen(ctx context.Context, to state.MemberID) {
 	ctx, cancel := context.WithTimeout(ctx, chosenTimeout)
 	defer cancel()
-	_, _ = t.call(ctx, to, callChosen, nil) // earlier versions lack this call, and rely on the cluster event
+	_, _ = t.call(ctx, to, callChosen, nil) // if it fails, the cluster event has the same effect
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // lineageFile is the file "history" in the directory of a log. It names the lineage of the log when the
-// table cannot, as during a repair. Versions up to 0.4.0 ignore it.
+// table cannot, as during a repair. Old data directories lack it.
 //
 // It contains the encoded lineage, and then the CRC-32C of the log's identity followed by that, little-endian. So a
 // file that another member has left behind counts as missing.

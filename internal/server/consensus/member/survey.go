@@ -63,7 +63,7 @@ func (s survey) members(ctx context.Context) (all []leader.MemberHealth) {
 }
 
 // unreachedByAll returns how long the member id has been unreachable from all responding members. The result is too
-// short if a responder has restarted or runs an earlier version.
+// short if a responder has restarted.
 func unreachedByAll(facts []health.Facts, id uint64) time.Duration {
 	var times []time.Duration
 	for _, f := range facts {

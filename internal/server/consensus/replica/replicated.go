@@ -8,7 +8,7 @@ import (
 
 // Any member may become the leader, so each keeps entries in memory for followers that are behind. It need not keep
 // those that every member has acknowledged. Only the leader knows which these are, and tells the others in the field
-// Index of its heartbeats. A leader of an earlier release leaves that 0, so its followers keep all entries.
+// Index of its heartbeats.
 //
 // A member that joins later starts with a snapshot, which is newer than any index that was computed without it. A wrong
 // index costs a snapshot at worst, because only applied entries leave memory.

@@ -65,7 +65,7 @@ func (e *election) tickStall() {
 }
 
 // noteDiskWait marks a response to a heartbeat if this member's disk has been busy with one write
-// for more than a tick. Raft does not use Index of such a response, so older versions ignore it.
+// for more than a tick. Raft does not use Index of such a response.
 func (c *Core) noteDiskWait(m *pb.Message) {
 	if c.appendsInFlight > 0 && c.tick-c.diskTick > 1 {
 		m.Index = new(uint64(1))

@@ -12,7 +12,7 @@ import (
 )
 
 // A compaction and the end of a lease are not in the history of keys. So a file of changes also contains the compacted
-// revision and all leases that exist when it is written. Earlier versions neither write nor read them.
+// revision and all leases that exist when it is written. Files of early versions lack them.
 
 // liveLeasesBucket maps a row number, 4 bytes, to leases in the order of their IDs. Each is two uvarints: the difference
 // from the previous ID, and the granted TTL. There is always a first row.

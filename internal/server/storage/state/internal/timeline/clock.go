@@ -10,7 +10,7 @@ import (
 
 // The rows of the kind times never decrease (M2), so after a clock was ahead they repeat its time until real time has
 // caught up. Members of all versions must write them identically. The rows below record what the clock really showed.
-// They are not part of the checksum, and no outcome depends on them, so versions up to 0.5.0 can ignore them. A cluster
+// They are not part of the checksum, and no outcome depends on them. A cluster
 // whose clocks never went back has none.
 const (
 	readings = 'c' // time 8, by revision; overrides the row of the kind times
