@@ -45,10 +45,7 @@ func startEventCluster(t *testing.T, binary string, flags ...string) *eventClust
 	for number := 1; number <= 3; number++ {
 		space, host := bridge.Add(number)
 		m := &eventMember{space: space, host: host, address: host + ":2379"}
-		m.Member = harness.Member{
-			Name: fmt.Sprint("m", number), DataDir: filepath.Join(t.TempDir(), "data"),
-			ClientURL: "http://" + m.address, PeerURL: "http://" + host + ":2380", AdvertisedPeerURL: "http://" + host + ":2380",
-		}
+		m.Member = harness.OnHost(fmt.Sprint("m", number), filepath.Join(t.TempDir(), "data"), host)
 		m.client = harness.Connect(t, clientv3.Config{Endpoints: []string{m.address}, DialOptions: []grpc.DialOption{harness.Redial}})
 		c.members = append(c.members, m)
 	}

@@ -58,7 +58,7 @@ func (c *swapCluster) shareMembers() {
 		state = "new"
 	}
 	for _, m := range c.members {
-		m.flags = []string{"--initial-cluster=" + c.initialCluster(), "--initial-cluster-state=" + state}
+		m.flags = []string{c.initialCluster(), "--initial-cluster-state=" + state}
 	}
 }
 

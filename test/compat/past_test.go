@@ -28,7 +28,7 @@ func (c *swapCluster) restoreBumped() {
 	for _, m := range c.members {
 		m.dir = filepath.Join(c.t.TempDir(), "data")
 		run(c.t, etcdutlOf(c.t, c.etcd), "snapshot", "restore", database, "--skip-hash-check", "--bump-revision=1000000", "--mark-compacted",
-			"--name="+m.name, "--data-dir="+m.dir, "--initial-advertise-peer-urls="+m.peers, "--initial-cluster="+c.initialCluster())
+			"--name="+m.name, "--data-dir="+m.dir, "--initial-advertise-peer-urls="+m.peers, c.initialCluster())
 	}
 	c.run(c.etcd, c.members...)
 }
@@ -128,7 +128,7 @@ func testPast(t *testing.T, etcd string, p past) {
 func (c *swapCluster) successor() (*swapCluster, *swapMember) {
 	next := &swapCluster{t: c.t, kvorum: c.kvorum, ca: c.ca, flags: c.flags}
 	m := next.addMember()
-	m.flags = []string{"--initial-cluster=" + next.initialCluster()}
+	m.flags = []string{next.initialCluster()}
 	return next, m
 }
 

@@ -289,7 +289,7 @@ func TestSwap_ChangedMembers(t *testing.T) {
 		c.run(etcd, c.members[1])
 		c.run(etcd, c.members[2])
 		learner := c.addMember()
-		learner.flags = []string{"--initial-cluster=" + c.initialCluster(), "--initial-cluster-state=existing"}
+		learner.flags = []string{c.initialCluster(), "--initial-cluster-state=existing"}
 		_, err := root.MemberAddAsLearner(ctx, []string{learner.peers})
 		want(t, err)
 		c.start(learner, etcd)
@@ -347,7 +347,7 @@ func (c *swapCluster) restoreWithEtcd(snapshot string) {
 			want(c.t, os.Remove(m.dir)) // fails unless it is empty, as later versions do
 		}
 		out, err := exec.Command(tool, "snapshot", "restore", snapshot, "--data-dir="+m.dir, "--name="+m.name,
-			"--initial-cluster="+c.initialCluster(), "--initial-cluster-token=restored",
+			c.initialCluster(), "--initial-cluster-token=restored",
 			"--initial-advertise-peer-urls="+m.peers).CombinedOutput()
 		if err != nil {
 			c.t.Fatalf("%s: %v\n%s", tool, err, out)
@@ -433,11 +433,11 @@ func TestSwap_ResetAndRestoreOfTalos(t *testing.T) {
 		}
 
 		c.members = c.members[:1]
-		c.members[0].flags = []string{"--initial-cluster=" + c.initialCluster()}
+		c.members[0].flags = []string{c.initialCluster()}
 		c.restoreWithEtcd(snapshot)
 		c.run(c.kvorum, c.members[0])
 		joining, root := c.addMember(), c.connect("root", c.members[0])
-		joining.flags = []string{"--initial-cluster=" + c.initialCluster(), "--initial-cluster-state=existing"}
+		joining.flags = []string{c.initialCluster(), "--initial-cluster-state=existing"}
 		added, err := root.MemberAddAsLearner(ctx, []string{joining.peers})
 		want(t, err)
 		c.start(joining, c.kvorum)

@@ -277,7 +277,7 @@ func TestSwap_StopsASecondCluster(t *testing.T) {
 	first := d.members[0]
 	for range 2 {
 		m := d.addMember()
-		m.flags = []string{"--initial-cluster=" + d.initialCluster(), "--initial-cluster-state=existing"}
+		m.flags = []string{d.initialCluster(), "--initial-cluster-state=existing"}
 		_, err := d.connect("root", first).MemberAdd(t.Context(), []string{m.peers})
 		want(t, err)
 		d.run(d.etcd, m)

@@ -23,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	builds "github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/linear"
 	"github.com/kvorum/kvorum/test/port"
@@ -94,7 +95,7 @@ func newSwapCluster(t *testing.T, etcd string, size int, flags ...string) *swapC
 		c.addMember()
 	}
 	for _, m := range c.members {
-		m.flags = []string{"--initial-cluster=" + c.initialCluster()}
+		m.flags = []string{c.initialCluster()}
 	}
 	return c
 }
@@ -108,12 +109,13 @@ func (c *swapCluster) addMember() *swapMember {
 	return m
 }
 
+func (m *swapMember) identity() harness.Member {
+	return harness.Member{Name: m.name, DataDir: m.dir, ClientURL: m.clients, PeerURL: m.peers, AdvertisedPeerURL: m.peers}
+}
+
+// initialCluster returns the flag --initial-cluster with all members.
 func (c *swapCluster) initialCluster() string {
-	var all []string
-	for _, m := range c.members {
-		all = append(all, m.name+"="+m.peers)
-	}
-	return strings.Join(all, ",")
+	return harness.InitialCluster(c.members, (*swapMember).identity)
 }
 
 // start starts a program as a member, after it has stopped the one that runs.
@@ -146,11 +148,7 @@ func (c *swapCluster) status(m *swapMember) (r *clientv3.StatusResponse) {
 }
 
 func (c *swapCluster) flagsOf(m *swapMember) []string {
-	return slices.Concat([]string{
-		"--name=" + m.name, "--data-dir=" + m.dir,
-		"--listen-client-urls=" + m.clients, "--advertise-client-urls=" + m.clients,
-		"--listen-peer-urls=" + m.peers, "--initial-advertise-peer-urls=" + m.peers, "--listen-metrics-urls=" + m.probes,
-	}, c.flags, m.flags)
+	return slices.Concat(m.identity().Flags("--listen-metrics-urls="+m.probes), c.flags, m.flags)
 }
 
 // run starts a program as some members, and waits until they are healthy.

@@ -34,14 +34,13 @@ func TestBackup_RebuildsACluster(t *testing.T) {
 	}
 	wait.For(t, "the last change to be saved", func() bool {
 		list := start(t, kvorum, "backup", "list", bucket.Location)
-		return list.code(t) == 0 && strings.Contains(list.output.String(), "revision "+strconv.FormatInt(revision, 10)+".")
+		return list.ExitCode(t) == 0 && strings.Contains(list.Log.String(), "revision "+strconv.FormatInt(revision, 10)+".")
 	})
-	_ = p.Process.Kill()
-	<-p.ended
+	p.Kill()
 
 	first, second, third := newSite(t), newSite(t), newSite(t)
-	if p := start(t, kvorum, "restore", bucket.Location, "--data-dir="+first.dir); p.code(t) != 0 {
-		t.Fatalf("restore: %s", p.output)
+	if p := start(t, kvorum, "restore", bucket.Location, "--data-dir="+first.dir); p.ExitCode(t) != 0 {
+		t.Fatalf("restore: %s", p.Log)
 	}
 	first.start(t, "--name=m1").ready(t, first.client(t))
 	for i, s := range []site{second, third} {
@@ -76,14 +75,13 @@ func TestBackup_RestoreKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if p := start(t, kvorum, "--endpoints="+s.addr, "backup", "now", backups); p.code(t) != 0 {
-		t.Fatalf("backup: %s", p.output)
+	if p := start(t, kvorum, "--endpoints="+s.addr, "backup", "now", backups); p.ExitCode(t) != 0 {
+		t.Fatalf("backup: %s", p.Log)
 	}
 	if _, err := c.Put(t.Context(), "key-after-the-backup", "v"); err != nil {
 		t.Fatal(err)
 	}
-	_ = p.Process.Kill()
-	<-p.ended
+	p.Kill()
 
 	old := t.TempDir()
 	copyOf := func() {
@@ -100,8 +98,8 @@ func TestBackup_RestoreKilled(t *testing.T) {
 	}
 	restore := func() *process { return start(t, kvorum, "restore", backups, "--data-dir="+s.dir) }
 	began := time.Now()
-	if p := restore(); p.code(t) != 0 {
-		t.Fatalf("restore: %s", p.output)
+	if p := restore(); p.ExitCode(t) != 0 {
+		t.Fatalf("restore: %s", p.Log)
 	}
 	duration := time.Since(began)
 
@@ -110,10 +108,9 @@ func TestBackup_RestoreKilled(t *testing.T) {
 		copyOf()
 		p := restore()
 		time.Sleep(duration * time.Duration(i) / kills)
-		_ = p.Process.Kill() // or it has ended
-		<-p.ended
-		if p := restore(); p.code(t) != 0 {
-			t.Fatalf("restore after kill %d: %s", i, p.output)
+		p.Kill()
+		if p := restore(); p.ExitCode(t) != 0 {
+			t.Fatalf("restore after kill %d: %s", i, p.Log)
 		}
 		wantKeys(t, s, keys)
 

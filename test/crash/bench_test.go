@@ -44,7 +44,7 @@ func BenchmarkOutage(b *testing.B) {
 	for b.Loop() {
 		lead := c.leader()
 		answered.Store(0)
-		c.kill(lead)
+		lead.Kill()
 		killed.Store(int64(time.Since(began)))
 		c.await("a write", func() bool { return answered.Load() > 0 })
 		outages = append(outages, time.Duration(answered.Load()-killed.Load()))
@@ -115,7 +115,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			for b.Loop() {
 				lead := c.leader()
 				away := c.others(lead)[0]
-				c.kill(away)
+				away.Kill()
 				behind := c.status(lead).RaftIndex + awayEntries
 				var writers sync.WaitGroup
 				for w := range 4 { // more would only make larger entries
@@ -137,7 +137,7 @@ func BenchmarkCatchUp(b *testing.B) {
 				away.ready(b, away.client)
 				c.await("the member to be level", func() bool { return c.status(away).RaftAppliedIndex >= there })
 				took := time.Since(began)
-				if sent := strings.Contains(away.output.String(), "received snapshot"); sent != (by.name == "snapshot") {
+				if sent := strings.Contains(away.Log.String(), "received snapshot"); sent != (by.name == "snapshot") {
 					b.Errorf("a snapshot was sent: %v", sent)
 				}
 				longest, total = max(longest, took), total+took

@@ -137,7 +137,7 @@ func (c *cluster) status(m *clusterMember) *clientv3.StatusResponse {
 	defer cancel()
 	s, err := m.client.Status(ctx, m.addr)
 	if err != nil {
-		c.t.Fatalf("status of %s: %v\n%s", m.name, err, m.output)
+		c.t.Fatalf("status of %s: %v\n%s", m.name, err, m.Log)
 	}
 	return s
 }
@@ -168,12 +168,10 @@ func (m *clusterMember) list(t testing.TB) (members []*pb.Member) {
 		return err
 	})
 	if err != nil {
-		t.Fatalf("members according to %s: %v\n%s", m.name, err, m.output)
+		t.Fatalf("members according to %s: %v\n%s", m.name, err, m.Log)
 	}
 	return members
 }
-
-func (c *cluster) kill(m *clusterMember) { m.Kill() }
 
 func (c *cluster) await(what string, is func() bool) {
 	c.t.Helper()
@@ -183,19 +181,7 @@ func (c *cluster) await(what string, is func() bool) {
 // awaitLog waits until a member has logged a line with all these words.
 func (c *cluster) awaitLog(m *clusterMember, words ...string) {
 	c.t.Helper()
-	c.await(fmt.Sprintf("%s to log %q", m.name, words), func() bool {
-		ended := !m.running()
-		for line := range strings.Lines(m.output.String()) {
-			missing := func(word string) bool { return !strings.Contains(line, word) }
-			if !slices.ContainsFunc(words, missing) {
-				return true
-			}
-		}
-		if ended {
-			c.t.Fatalf("%s ended with %d:\n%s", m.name, m.code(c.t), m.output)
-		}
-		return false
-	})
+	harness.AwaitLog(c.t, m.name, m, m.Log.String, words...)
 }
 
 // insist retries a request while no member can serve it, as a client has to:
@@ -243,7 +229,7 @@ func (c *cluster) wantKeys(keys []string) {
 func (c *cluster) wantEqual() {
 	c.t.Helper()
 	for _, m := range c.members {
-		if m.running() {
+		if m.Running() {
 			var r *clientv3.AlarmResponse
 			err := insist(c.t, func() (err error) { r, err = m.client.AlarmList(c.t.Context()); return err })
 			if err != nil || len(r.Alarms) > 0 {
@@ -256,13 +242,13 @@ func (c *cluster) wantEqual() {
 	c.await("equal members", func() bool {
 		sums = nil
 		for _, m := range c.members {
-			if m.running() {
+			if m.Running() {
 				h, err := m.client.HashKV(c.t.Context(), m.addr, 0)
 				if unanswered(err) {
 					return false
 				}
 				if err != nil {
-					c.t.Fatalf("%s: %v\n%s", m.name, err, m.output)
+					c.t.Fatalf("%s: %v\n%s", m.name, err, m.Log)
 				}
 				sums = append(sums, fmt.Sprintf("%s: revision %d hash %x", m.name, h.Header.Revision, h.Hash))
 			}
@@ -314,7 +300,7 @@ func TestKilledMember_LosesNothing(t *testing.T) {
 		if round == 1 { // a follower this time
 			m = c.others(m)[0]
 		}
-		c.kill(m)
+		m.Kill()
 		killed := time.Now()
 		c.await("writes after the kill", func() bool {
 			mu.Lock()

@@ -58,12 +58,12 @@ func TestDivergedMember_IsFenced(t *testing.T) {
 	ctx := t.Context()
 	m := c.others(c.leader())[0]
 	healthy := c.others(m)
-	c.kill(m)
+	m.Kill()
 	forge(t, m)
 
 	m.flags = []string{"--feature-gates=InitialCorruptCheck=true"}
 	c.start(m, "new")
-	if code, text := m.code(t), m.output.String(); code != 1 || !strings.Contains(text, "found data inconsistency with peers") || strings.Contains(text, "ready to serve") {
+	if code, text := m.ExitCode(t), m.Log.String(); code != 1 || !strings.Contains(text, "found data inconsistency with peers") || strings.Contains(text, "ready to serve") {
 		t.Errorf("asked to look first, it ended with %d:\n%s", code, text)
 	}
 
@@ -124,8 +124,8 @@ func TestDivergedMember_IsFenced(t *testing.T) {
 	if _, err := healthy[0].client.MemberRemove(ctx, m.id); err != nil {
 		t.Fatal(err)
 	}
-	if code := m.code(t); code != 0 {
-		t.Errorf("the removed member ended with %d:\n%s", code, m.output)
+	if code := m.ExitCode(t); code != 0 {
+		t.Errorf("the removed member ended with %d:\n%s", code, m.Log)
 	}
 	if got := alarms(); len(got) > 0 {
 		t.Errorf("alarms %v are left of the removed member", got)

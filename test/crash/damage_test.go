@@ -81,7 +81,7 @@ func (s site) session(t *testing.T, all []written, n, size int, end syscall.Sign
 	p.ready(t, c)
 	all = writeRandom(t, c, all, n, size)
 	must(t, p.Process.Signal(end))
-	p.code(t)
+	p.ExitCode(t)
 	return all
 }
 
@@ -126,8 +126,8 @@ func wantUnchanged(t *testing.T, dir string, before []string) {
 func (p *process) serves(t *testing.T) (ready bool) {
 	t.Helper()
 	wait.For(t, "the server to serve or end", func() bool {
-		ready = strings.Contains(p.output.String(), "ready to serve client requests")
-		return ready || !p.running()
+		ready = strings.Contains(p.Log.String(), "ready to serve client requests")
+		return ready || !p.Running()
 	})
 	return ready
 }
@@ -159,17 +159,17 @@ func reportedMissing(output string, revision int64) bool {
 // number of the latter, and what the command has printed.
 func (s site) wantRefused(t *testing.T, p *process, before []string, all []written) (lost int, output string) {
 	t.Helper()
-	if code := p.code(t); code != 1 {
-		t.Fatalf("exit code %d:\n%s", code, p.output)
+	if code := p.ExitCode(t); code != 1 {
+		t.Fatalf("exit code %d:\n%s", code, p.Log)
 	}
-	command := recoverCommand.FindStringSubmatch(oneLine(t, p.output.String()))
+	command := recoverCommand.FindStringSubmatch(oneLine(t, p.Log.String()))
 	if command == nil {
-		t.Fatalf("the error does not recommend recover:\n%s", p.output)
+		t.Fatalf("the error does not recommend recover:\n%s", p.Log)
 	}
 	to := newSite(t)
 	recovery := start(t, kvorum, "recover", command[1], "--data-dir", to.dir)
-	code := recovery.code(t)
-	output = recovery.output.String()
+	code := recovery.ExitCode(t)
+	output = recovery.Log.String()
 	if code != 0 || !strings.Contains(output, "is damaged:") {
 		t.Fatalf("recover ended with %d:\n%s", code, output)
 	}
@@ -256,8 +256,8 @@ func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
 	original := newSite(t)
 	all := original.session(t, nil, 60, 30_000, syscall.SIGTERM)
 	restored := newSite(t)
-	if p := start(t, kvorum, "recover", original.dir, "--data-dir", restored.dir); p.code(t) != 0 {
-		t.Fatal(p.output)
+	if p := start(t, kvorum, "recover", original.dir, "--data-dir", restored.dir); p.ExitCode(t) != 0 {
+		t.Fatal(p.Log)
 	}
 	all = restored.session(t, all, 5, 10, syscall.SIGTERM)
 	all = restored.session(t, all, 5, 10, syscall.SIGKILL)
@@ -324,8 +324,8 @@ func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
 		s := restored.copied(t)
 		must(t, os.RemoveAll(filepath.Join(s.dir, "table")))
 		p := start(t, kvorum, "recover", s.dir)
-		if p.code(t) == 0 || !strings.Contains(p.output.String(), "reach back") {
-			t.Error(p.output)
+		if p.ExitCode(t) == 0 || !strings.Contains(p.Log.String(), "reach back") {
+			t.Error(p.Log)
 		}
 	})
 }
@@ -370,7 +370,7 @@ func TestStart_RefusesALogThatLostItsEnd(t *testing.T) {
 			bytes.Contains(log, []byte(all[99].key))
 	})
 	must(t, p.Process.Kill())
-	p.code(t)
+	p.ExitCode(t)
 
 	for name, damage := range map[string]func([]byte) []byte{
 		"truncated": func(b []byte) []byte { return b[:5000] },
@@ -382,8 +382,8 @@ func TestStart_RefusesALogThatLostItsEnd(t *testing.T) {
 			before := exactContents(t, s.dir)
 			p := s.start(t)
 			s.wantRefused(t, p, before, all)
-			if !strings.Contains(p.output.String(), filepath.Join(s.dir, segment)) {
-				t.Errorf("the error does not name the file:\n%s", p.output)
+			if !strings.Contains(p.Log.String(), filepath.Join(s.dir, segment)) {
+				t.Errorf("the error does not name the file:\n%s", p.Log)
 			}
 		})
 	}

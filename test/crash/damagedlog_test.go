@@ -31,7 +31,7 @@ func TestDamagedLog_RejoinsWithAuto(t *testing.T) {
 	auto := []string{"--initial-cluster-state=auto", "--join=" + c.members[0].peer + "," + c.members[1].peer + "," + m.peer}
 	c.join(m, auto...)
 	m.refused(t, "is damaged", "joins as a new one")
-	if log := m.output.String(); strings.Contains(log, "kvorum rejoin") {
+	if log := m.Log.String(); strings.Contains(log, "kvorum rejoin") {
 		t.Errorf("a restart suffices, but the member advises a command:\n%s", log)
 	}
 	c.join(m, auto...)

@@ -20,17 +20,11 @@ import (
 // bootstrapAt bootstraps a cluster with a member on each machine, at the given URLs.
 func bootstrapAt(t *testing.T, machines []*machine, urls []string) (members []*resident) {
 	t.Helper()
-	var initial []string
 	for i, url := range urls {
-		members = append(members, &resident{name: fmt.Sprintf("m%d", i+1), dir: filepath.Join(t.TempDir(), "data")})
-		initial = append(initial, members[i].name+"="+url)
+		members = append(members, newResident(i+1, machines[i]))
+		members[i].url = url
 	}
-	for i, m := range members {
-		m.start(machines[i], urls[i], "--initial-cluster="+strings.Join(initial, ","))
-	}
-	for _, m := range members {
-		m.ready(t, m.client)
-	}
+	bootstrapResidents(t, members, func(*resident) []string { return nil })
 	return members
 }
 
@@ -43,7 +37,7 @@ func suffices(t *testing.T, what string, all []*resident, some ...*resident) {
 			stopped = stopped && one != m
 		}
 		if stopped {
-			m.pause(t)
+			m.Pause(t)
 			defer m.Process.Signal(syscall.SIGCONT)
 		}
 	}
@@ -64,7 +58,7 @@ func writes(t *testing.T, what string, m *resident) {
 			return
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("%s: %s does not write: %v\n%s", what, m.name, err, m.output)
+			t.Fatalf("%s: %s does not write: %v\n%s", what, m.name, err, m.Log)
 		}
 	}
 }
@@ -109,7 +103,7 @@ func TestOneDirection_SufficesToJoin(t *testing.T) {
 	if _, err := members[0].client.MemberAddAsLearner(ctx, []string{machines[1].url()}); err != nil {
 		t.Fatal(err)
 	}
-	m2 := &resident{name: "m2", dir: filepath.Join(t.TempDir(), "data")}
+	m2 := newResident(2, machines[1])
 	m2.start(machines[1], machines[1].url(), "--initial-cluster=m1="+machines[0].url()+",m2="+machines[1].url(), "--initial-cluster-state=existing")
 	wait.For(t, "the new member has the data", func() bool {
 		list, err := members[0].client.MemberList(ctx)
@@ -143,8 +137,7 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 
 	// Its former machine is gone, and answers nothing.
 	moved := members[2]
-	moved.Process.Kill()
-	<-moved.ended
+	moved.Kill()
 	machines[2].unplug()
 	elsewhere := l.machine(4)
 	moved.start(elsewhere, elsewhere.url())
@@ -163,8 +156,7 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 	// Two members exchange their machines.
 	a, b := members[1], members[2]
 	for _, m := range []*resident{a, b} {
-		m.Process.Kill()
-		<-m.ended
+		m.Kill()
 	}
 	at := a.at
 	a.start(b.at, b.at.url())
@@ -176,12 +168,11 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 	suffices(t, "the exchanged members", members, a, b)
 
 	// The settings of a member are often older than what "member update" has recorded.
-	a.Process.Kill()
-	<-a.ended
+	a.Kill()
 	a.start(a.at, b.at.url())
 	writes(t, "old settings", a)
 	wait.For(t, "it finds out", func() bool {
-		return strings.Contains(a.output.String(), "the members reach this one at its recorded address")
+		return strings.Contains(a.Log.String(), "the members reach this one at its recorded address")
 	})
 	recorded(a, a.at.url())
 }
@@ -196,8 +187,7 @@ func TestName_MayResolveLateAndDisappear(t *testing.T) {
 	l.resolve(map[string]string{"m3.test": machines[2].address})
 	suffices(t, "with the name", members, members[1], members[2])
 	l.resolve(nil)
-	members[2].Process.Kill()
-	<-members[2].ended
+	members[2].Kill()
 	members[2].start(machines[2], "http://m3.test:2380")
 	suffices(t, "after the name has disappeared", members, members[0], members[2])
 }
@@ -225,17 +215,16 @@ func TestMovedOnlyMember_CanBeJoined(t *testing.T) {
 	}
 	before, after, second := l.machine(1), l.machine(2), l.machine(3)
 	first := serve(before, "m1")
-	wait.For(t, "the first member serves", func() bool { return strings.Contains(first.output.String(), "ready to serve") })
-	first.Process.Kill()
-	<-first.ended
+	wait.For(t, "the first member serves", func() bool { return strings.Contains(first.Log.String(), "ready to serve") })
+	first.Kill()
 
 	first = serve(after, "m1")
-	wait.For(t, "it serves again", func() bool { return strings.Contains(first.output.String(), "ready to serve") })
+	wait.For(t, "it serves again", func() bool { return strings.Contains(first.Log.String(), "ready to serve") })
 	command := after.output(kvorum, "join-token", "--data-dir="+filepath.Join(dir, "m1"))
 	token := regexp.MustCompile(`kvj1_\S+`).FindString(command)
 	joined := serve(second, "m2", "--join="+after.address+":2380", "--join-token="+token)
-	wait.For(t, "the second member is a voter", func() bool { return strings.Contains(joined.output.String(), "this member is a voter now") })
+	wait.For(t, "the second member is a voter", func() bool { return strings.Contains(joined.Log.String(), "this member is a voter now") })
 	wait.For(t, "the new address is recorded", func() bool {
-		return strings.Contains(first.output.String(), "the cluster has recorded its new address")
+		return strings.Contains(first.Log.String(), "the cluster has recorded its new address")
 	})
 }

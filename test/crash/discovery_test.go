@@ -22,8 +22,8 @@ func TestDiscovery_FoundsCluster(t *testing.T) {
 	flags := []string{"--discovery-token=fleet", "--discovery-endpoints=" + registry.addr}
 	early := c.newMember()
 	c.join(early, flags...)
-	if code := early.code(t); code != 1 || !strings.Contains(early.output.String(), "discovery: size key not found") {
-		t.Errorf("without a size it ended with %d:\n%s", code, early.output)
+	if code := early.ExitCode(t); code != 1 || !strings.Contains(early.Log.String(), "discovery: size key not found") {
+		t.Errorf("without a size it ended with %d:\n%s", code, early.Log)
 	}
 
 	if _, err := known.Put(ctx, "/_etcd/registry/fleet/_config/size", "3"); err != nil {
@@ -43,7 +43,7 @@ func TestDiscovery_FoundsCluster(t *testing.T) {
 	late := c.newMember()
 	late.name = "late"
 	c.join(late, flags...)
-	if code := late.code(t); code != 1 || !strings.Contains(late.output.String(), "discovery: cluster is full") {
-		t.Errorf("one too many ended with %d:\n%s", code, late.output)
+	if code := late.ExitCode(t); code != 1 || !strings.Contains(late.Log.String(), "discovery: cluster is full") {
+		t.Errorf("one too many ended with %d:\n%s", code, late.Log)
 	}
 }

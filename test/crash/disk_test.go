@@ -73,8 +73,8 @@ func startOnDisk(t *testing.T, size, script string, flags ...string) (*process, 
 		"sh", filepath.Dir(s.dir), kvorum}, s.flags(flags...)...)...)
 	c := s.client(t)
 	select {
-	case <-p.ended:
-		t.Skipf("a file system of a limited size cannot be mounted here: %s", p.output)
+	case <-p.Exited():
+		t.Skipf("a file system of a limited size cannot be mounted here: %s", p.Log)
 	case <-serving(t, c):
 	}
 	return p, c
@@ -89,9 +89,9 @@ func TestFullDisk_StopsServer(t *testing.T) {
 		"$@"; echo "ended with code $?"
 		mount -o remount,size=256m none "$disk"
 		exec "$@"`, "--snapshot-count=20", "--autopilot=false")
-	acknowledged := fill(t, c, 100<<10, func() bool { return strings.Contains(p.output.String(), "ended with code") })
+	acknowledged := fill(t, c, 100<<10, func() bool { return strings.Contains(p.Log.String(), "ended with code") })
 	p.ready(t, c)
-	text := p.output.String()
+	text := p.Log.String()
 	if !strings.Contains(text, "ended with code 1") || !strings.Contains(text, "no space left on device") || strings.Contains(text, "goroutine ") {
 		t.Errorf("the server did not end with the reason and code 1:\n%s", text)
 	}
@@ -110,8 +110,8 @@ func TestFullDisk_RefusesWrites(t *testing.T) {
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 200_000)
 	put := func() error {
 		select {
-		case <-p.ended:
-			t.Fatalf("the server has ended:\n%s", p.output)
+		case <-p.Exited():
+			t.Fatalf("the server has ended:\n%s", p.Log)
 		default:
 		}
 		_, _ = random.Read(value) // it cannot be compressed
@@ -123,14 +123,14 @@ func TestFullDisk_RefusesWrites(t *testing.T) {
 	wait.For(t, "writes to be refused", func() bool { return errors.Is(put(), rpctypes.ErrNoSpace) })
 	r, err := c.Delete(t.Context(), "key", clientv3.WithPrefix())
 	if err != nil {
-		t.Fatalf("delete: %v\n%s", err, p.output)
+		t.Fatalf("delete: %v\n%s", err, p.Log)
 	}
 	if _, err := c.Compact(t.Context(), r.Header.Revision); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
 		if t.Failed() {
-			t.Logf("%s", p.output)
+			t.Logf("%s", p.Log)
 		}
 	}()
 	wait.For(t, "writes to be accepted", func() bool { return put() == nil })
@@ -154,11 +154,11 @@ func TestFullDisk_LeavesNoHalfFile(t *testing.T) {
 		}
 	}
 	file := filepath.Join(t.TempDir(), "backup.db")
-	if p := start(t, kvorum, "--endpoints="+from.addr, "snapshot", "save", file); p.code(t) != 0 {
-		t.Fatalf("save: %s", p.output)
+	if p := start(t, kvorum, "--endpoints="+from.addr, "snapshot", "save", file); p.ExitCode(t) != 0 {
+		t.Fatalf("save: %s", p.Log)
 	}
 	stopped := newSite(t)
-	p.pause(t)
+	p.Pause(t)
 	if err := os.CopyFS(stopped.dir, os.DirFS(from.dir)); err != nil {
 		t.Fatal(err)
 	}
@@ -180,8 +180,8 @@ func TestFullDisk_LeavesNoHalfFile(t *testing.T) {
 				mount -t tmpfs -o size=4m none "$disk" || { echo no mount; exit 99; }
 				"$@"; echo "ended with code $?"
 				echo "left: $(ls "$disk")."`, "sh", disk, kvorum}, arguments...)...)
-			p.code(t)
-			text := p.output.String()
+			p.ExitCode(t)
+			text := p.Log.String()
 			if strings.Contains(text, "no mount") || strings.Contains(text, "unshare") {
 				t.Skipf("a file system of a limited size cannot be mounted here: %s", text)
 			}
@@ -230,11 +230,11 @@ func TestFailedSync_StopsServer(t *testing.T) {
 			p := start(t, append([]string{"strace", "-f", "-o", os.DevNull, "-e", "trace=" + call,
 				"-e", fmt.Sprintf("inject=%s:error=EIO:when=%d", call, when), kvorum}, s.flags("--snapshot-count=5")...)...)
 			c := s.client(t)
-			acknowledged := fill(t, c, 1000, func() bool { return !p.running() })
-			if code := p.code(t); code != 1 {
+			acknowledged := fill(t, c, 1000, func() bool { return !p.Running() })
+			if code := p.ExitCode(t); code != 1 {
 				t.Errorf("exit code %d, want 1", code)
 			}
-			if line := oneLine(t, p.output.String()); !strings.Contains(line, "input/output error") {
+			if line := oneLine(t, p.Log.String()); !strings.Contains(line, "input/output error") {
 				t.Errorf("the reason is not logged: %s", line)
 			}
 			p = s.start(t)
@@ -263,10 +263,10 @@ func TestStart_RefusesForeignDirectory(t *testing.T) {
 	run(t, "cp", kvorum, readable)
 	before := contents(t, s.dir)
 	p := start(t, append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", readable}, s.flags()...)...)
-	if code := p.code(t); code != 1 {
-		t.Errorf("exit code %d:\n%s", code, p.output)
+	if code := p.ExitCode(t); code != 1 {
+		t.Errorf("exit code %d:\n%s", code, p.Log)
 	}
-	if line := oneLine(t, p.output.String()); !strings.Contains(line, s.dir) || !strings.Contains(line, "choose") {
+	if line := oneLine(t, p.Log.String()); !strings.Contains(line, s.dir) || !strings.Contains(line, "choose") {
 		t.Errorf("does not name the directory and the remedy: %s", line)
 	}
 	for _, line := range difference(before, contents(t, s.dir)) {
@@ -278,7 +278,7 @@ func TestStart_RefusesForeignDirectory(t *testing.T) {
 		run(t, "chown", "-R", "65534", s.dir)
 		run(t, "find", filepath.Join(datadir.Find(s.dir), part), "-type", "f", "-exec", "chown", "0", "{}", "+")
 		p := start(t, append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", readable}, s.flags()...)...)
-		code, out := p.code(t), p.output.String()
+		code, out := p.ExitCode(t), p.Log.String()
 		isExplained := strings.Contains(out, "belongs to the user root") && strings.Contains(out, "chown -R 65534 ")
 		if code != 1 || !isExplained || strings.Contains(out, "rejoin") {
 			t.Errorf("with a foreign %s, the exit code is %d: %s", part, code, out)
@@ -333,9 +333,9 @@ func TestClientPort_SurvivesGarbage(t *testing.T) {
 		_ = c.ActiveConnection().Invoke(t.Context(), "/etcdserverpb.KV/Txn", (*rawMessage)(&text), &out, grpc.ForceCodec(rawCodec{})) // any response will do
 	}
 	if _, err := c.Put(t.Context(), "a", "b"); err != nil {
-		t.Errorf("after garbage: %v\n%s", err, p.output)
+		t.Errorf("after garbage: %v\n%s", err, p.Log)
 	}
-	if !p.running() {
-		t.Errorf("the server has ended:\n%s", p.output)
+	if !p.Running() {
+		t.Errorf("the server has ended:\n%s", p.Log)
 	}
 }

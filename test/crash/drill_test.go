@@ -55,7 +55,7 @@ func (h *drillHost) rejoin(output string) {
 func TestDrill_LostDisk(t *testing.T) {
 	testenv.Full(t)
 	forEachMember(t, firstMember, func(d *drill, h *drillHost) {
-		h.kill()
+		h.Kill()
 		h.sh("rm -r " + h.dir())
 		d.write(d.other(h))
 		h.start() // as systemd would
@@ -83,18 +83,18 @@ func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
 	testenv.Campaign(t)
 	d := readmeDrill(t, "")
 	m1, others := d.hosts[0], d.hosts[1:]
-	m1.kill()
+	m1.Kill()
 	m1.sh("rm -r " + m1.dir())
 	for _, h := range others {
-		h.pause(t)
+		h.Pause(t)
 	}
 	m1.startReady()
 	for _, h := range others {
-		h.resume()
+		h.Resume()
 	}
 	m1.awaitLog("a member of a cluster with another CA")
 	out := m1.doctor("receives connections from members of another cluster")
-	m1.kill()
+	m1.Kill()
 	m1.rejoin(others[0].sh(printed(t, out, "kvorum join-token")))
 	d.verify()
 }
@@ -103,11 +103,11 @@ func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
 func TestDrill_RollbackAcrossRestart(t *testing.T) {
 	testenv.Full(t)
 	forEachMember(t, joinedMember, func(d *drill, h *drillHost) {
-		h.kill()
+		h.Kill()
 		h.sh("cp -a " + h.dir() + " old")
 		h.startReady()
 		d.write(d.other(h))
-		h.kill()
+		h.Kill()
 		h.sh("rm -r " + h.dir())
 		h.sh("mv old " + h.dir())
 		h.start()
@@ -132,16 +132,16 @@ func TestDrill_RollbackWithinRun(t *testing.T) {
 		if !strings.Contains(d.ctl(m1, "endpoint status"), ", true, ") {
 			d.ctl(m2, "move-leader "+id)
 		}
-		h.pause(t)
+		h.Pause(t)
 		h.sh("cp -a " + h.dir() + " old")
-		h.resume()
+		h.Resume()
 		// With the third member down, the writes are acknowledged by this one.
 		third := map[*drillHost]*drillHost{witness: m2, m2: witness}[h]
-		third.kill()
+		third.Kill()
 		d.write(m1)
 		d.write(m1)
 		third.startReady()
-		h.kill()
+		h.Kill()
 		h.sh("rm -r " + h.dir())
 		h.sh("mv old " + h.dir())
 		h.start()
@@ -168,9 +168,9 @@ func TestDrill_Clone(t *testing.T) {
 	testenv.Full(t)
 	forEachMember(t, witnessMember, func(d *drill, h *drillHost) {
 		clone := d.host(h.name, 10+len(d.written))
-		h.pause(d.t)
+		h.Pause(d.t)
 		clone.sh("cp -a " + filepath.Dir(h.dir()) + " .")
-		h.resume()
+		h.Resume()
 		d.write(d.other(h))
 		clone.command = strings.NewReplacer(
 			"--host "+h.address, "--host "+clone.address,
@@ -193,7 +193,7 @@ func TestDrill_LostQuorum(t *testing.T) {
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
 	d.write(m2)
 	for _, h := range d.hosts {
-		h.kill()
+		h.Kill()
 	}
 	m1.sh("rm -r " + m1.dir())
 
@@ -214,7 +214,7 @@ func TestDrill_FirstMemberBootstrapsAgain(t *testing.T) {
 	run(t, kvorum, "cert", "authority", "--dir", ca)
 	d := readmeDrill(t, "--authority-file "+filepath.Join(ca, "authority.pem"))
 	m1 := d.hosts[0]
-	m1.kill()
+	m1.Kill()
 	m1.sh("rm -r " + m1.dir())
 	d.write(d.hosts[1])
 	m1.start()
@@ -229,7 +229,7 @@ func TestDrill_BootstrapTwice(t *testing.T) {
 	m1, m2, m3 := d.hosts[0], d.hosts[1], d.hosts[2]
 	d.write(m3)
 	for _, h := range d.hosts {
-		h.kill()
+		h.Kill()
 	}
 	for _, h := range []*drillHost{m1, m2} {
 		h.sh("rm -r " + h.dir())
@@ -239,13 +239,13 @@ func TestDrill_BootstrapTwice(t *testing.T) {
 	m2.ready()
 	m3.start()
 	log := m3.fails("bootstrapped or restored without it")
-	if !m1.running() || !m2.running() {
+	if !m1.Running() || !m2.Running() {
 		t.Fatal("the member that returned has stopped the majority")
 	}
 
 	// The data of m3 are the right ones.
-	m1.kill()
-	m2.kill()
+	m1.Kill()
+	m2.Kill()
 	out := m3.sh(printed(t, log, "kvorum recover"))
 	out = m3.sh(strings.Replace(printed(t, out, "kvorum recover"), "NEW-DIRECTORY", "recovered", 1))
 	before, rest, _ := strings.Cut(m3.command, " --initial-cluster ") // as the output says
@@ -266,7 +266,7 @@ func TestDrill_RestoreOnAllMachines(t *testing.T) {
 	d.ctl(m1, "snapshot save "+file)
 	d.ctl(m1, "put /drill/after-the-snapshot value")
 	restore := func(h *drillHost) {
-		h.kill()
+		h.Kill()
 		h.sh("rm -r " + h.dir())
 		h.sh("kvorum snapshot restore " + file + " " + d.bootstrapFlags(h))
 		h.start()
@@ -291,7 +291,7 @@ func TestDrill_PointInTimeRestore(t *testing.T) {
 	d.ctl(m1, "del --prefix /drill/") // the mistake
 	d.client.awaitSuccess("kvorum restore " + backups + " --data-dir trial --revision " + revision)
 	for _, h := range d.hosts {
-		h.kill()
+		h.Kill()
 	}
 
 	out := m1.sh("kvorum restore " + backups + " --name m1 --revision " + revision)

@@ -78,7 +78,7 @@ func TestDrill_LostQuorumWithPackages(t *testing.T) {
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
 	d.write(m2)
 	for _, h := range d.hosts {
-		h.kill()
+		h.Kill()
 	}
 	m1.sh("rm -r " + m1.dir())
 	out := m2.sh("kvorum recover /var/lib/kvorum/default --data-dir /var/lib/kvorum/recovered")
@@ -93,7 +93,7 @@ func TestDrill_LostQuorumWithPackages(t *testing.T) {
 	revision := d.revision(m1)
 	d.client.awaitSuccess("kvorum restore " + backups + " --data-dir trial --revision " + revision)
 	for _, h := range d.hosts {
-		h.kill()
+		h.Kill()
 	}
 	out = m1.sh("kvorum restore")
 	m1.paste(printed(t, out, "systemctl"))

@@ -12,12 +12,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/test/internal/harness"
 )
 
 // A drill is a cluster with TLS and users on machines of its own, operated through a shell as an operator would.
@@ -52,7 +51,7 @@ func newDrill(t *testing.T, names ...string) *drill {
 	t.Cleanup(func() {
 		for _, h := range d.hosts {
 			if t.Failed() && h.process != nil {
-				t.Logf("%s:\n%s", h.name, h.process.output)
+				t.Logf("%s:\n%s", h.name, h.Log)
 			}
 		}
 	})
@@ -184,34 +183,16 @@ func (h *drillHost) ready() {
 
 func (h *drillHost) awaitLog(text string) {
 	h.d.t.Helper()
-	wait.For(h.d.t, fmt.Sprintf("%s to log %q", h.name, text), func() bool {
-		ended := !h.running()
-		found := strings.Contains(h.process.output.String(), text)
-		if ended && !found {
-			h.d.t.Fatalf("%s has ended without logging %q", h.name, text)
-		}
-		return found
-	})
-}
-
-func (h *drillHost) kill() {
-	_ = h.Process.Kill() // or it has ended
-	<-h.ended
-}
-
-func (h *drillHost) resume() {
-	if err := h.Process.Signal(syscall.SIGCONT); err != nil {
-		h.d.t.Fatal(err)
-	}
+	harness.AwaitLog(h.d.t, h.name, h, h.Log.String, text)
 }
 
 // fails waits until the server has stopped with an error that contains a text, and returns its log.
 func (h *drillHost) fails(text string) string {
 	h.d.t.Helper()
-	if code := h.code(h.d.t); code != 1 || !strings.Contains(h.process.output.String(), text) {
-		h.d.t.Fatalf("%s has ended with %d, want an error with %q:\n%s", h.name, code, text, h.process.output)
+	if code := h.ExitCode(h.d.t); code != 1 || !strings.Contains(h.Log.String(), text) {
+		h.d.t.Fatalf("%s has ended with %d, want an error with %q:\n%s", h.name, code, text, h.Log)
 	}
-	return h.process.output.String()
+	return h.Log.String()
 }
 
 // printed returns the last command with this beginning in an output: on a line of its own, or in backquotes.
@@ -272,7 +253,7 @@ func (d *drill) verify() {
 	d.t.Helper()
 	d.write(d.hosts[1])
 	for _, h := range d.hosts {
-		if !h.running() {
+		if !h.Running() {
 			d.t.Fatalf("%s has stopped", h.name)
 		}
 		if h.witness {

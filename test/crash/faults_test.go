@@ -33,13 +33,13 @@ func lived(t *testing.T) site {
 	p.ready(t, c)
 	for i := range 40 {
 		if _, err := c.Put(t.Context(), fmt.Sprintf("key-%02d", i), strings.Repeat("v", 500)); err != nil {
-			t.Fatalf("%v\n%s", err, p.output)
+			t.Fatalf("%v\n%s", err, p.Log)
 		}
 	}
 	if err := p.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	p.code(t)
+	p.ExitCode(t)
 	return s
 }
 
@@ -56,8 +56,8 @@ func (s site) whole(t *testing.T) {
 	if err := p.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if code := p.code(t); code != 0 {
-		t.Errorf("exit code %d after SIGTERM:\n%s", code, p.output)
+	if code := p.ExitCode(t); code != 0 {
+		t.Errorf("exit code %d after SIGTERM:\n%s", code, p.Log)
 	}
 }
 
@@ -222,7 +222,7 @@ func TestStart_ReportsFaultsAndChangesNothing(t *testing.T) {
 				other.addr, other.peer = port.Free(t), port.Free(t)
 				p := other.start(t)
 				p.ready(t, other.client(t))
-				p.pause(t) // what it writes would be taken for changes
+				p.Pause(t) // what it writes would be taken for changes
 			},
 			code: 1, says: []string{"{dir}", "in use by process", "(kvorum)", "stop it"},
 		},
@@ -352,10 +352,10 @@ func TestStart_ReportsFaultsAndChangesNothing(t *testing.T) {
 			}
 			for range 2 { // a second start fails alike
 				p := s.start(t, f.flags...)
-				if code := p.code(t); code != f.code {
-					t.Errorf("exit code %d, want %d:\n%s", code, f.code, p.output)
+				if code := p.ExitCode(t); code != f.code {
+					t.Errorf("exit code %d, want %d:\n%s", code, f.code, p.Log)
 				}
-				line := p.output.String()
+				line := p.Log.String()
 				if f.code == 1 {
 					line = oneLine(t, line)
 				}

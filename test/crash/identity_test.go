@@ -16,10 +16,10 @@ import (
 // line.
 func (m *clusterMember) refused(t *testing.T, says ...string) {
 	t.Helper()
-	if code := m.code(t); code != 1 {
+	if code := m.ExitCode(t); code != 1 {
 		t.Errorf("%s ended with %d", m.name, code)
 	}
-	line := oneLine(t, m.output.String())
+	line := oneLine(t, m.Log.String())
 	for _, text := range says {
 		if !strings.Contains(line, text) {
 			t.Errorf("does not contain %q: %s", text, line)
@@ -37,7 +37,7 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	lead := c.leader()
 	term := c.status(lead).RaftTerm
 	place, other := c.others(lead)[0], c.others(lead)[1]
-	c.kill(place)
+	place.Kill()
 	own := place.dir
 
 	// The right name and addresses, but no data.
@@ -52,13 +52,13 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	place.flags = []string{"--initial-cluster-token=another"}
 	c.start(place, "new")
 	c.awaitLog(place, "an initial member of this new cluster still runs in another one")
-	c.kill(place)
+	place.Kill()
 	place.flags = []string{"--initial-cluster=" + place.name + "=" + place.url + "," + other.name + "=" + other.url}
 	c.start(place, "new")
 	place.refused(t, "already runs in cluster", "would bootstrap cluster", "--initial-cluster")
 
 	// Another member's data.
-	c.kill(other)
+	other.Kill()
 	place.dir, place.flags = newSite(t).dir, nil
 	if err := os.CopyFS(place.dir, os.DirFS(other.dir)); err != nil {
 		t.Fatal(err)
@@ -81,8 +81,8 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	place.refused(t, "--initial-cluster says that "+other.name+" is at ", "--initial-advertise-peer-urls", "make both the same")
 	place.flags = []string{fmt.Sprintf("--initial-cluster=%s=%s,%s=%s", place.name, place.url, other.name, place.url)}
 	c.start(place, "new")
-	if code := place.code(t); code != 2 || !strings.Contains(place.output.String(), place.url+" is assigned to both ") {
-		t.Errorf("an address for two: code %d\n%s", code, place.output)
+	if code := place.ExitCode(t); code != 2 || !strings.Contains(place.Log.String(), place.url+" is assigned to both ") {
+		t.Errorf("an address for two: code %d\n%s", code, place.Log)
 	}
 	if _, err := other.client.MemberAdd(t.Context(), []string{place.url}); !refusedWith(err, fault.PeerURLExists) {
 		t.Errorf("an address was added twice: %v", err)
@@ -93,7 +93,7 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	c.start(place, "new")
 	place.ready(t, place.client)
 	c.awaitLog(other, "cluster ID mismatch", "remedy", "rejoin it with an empty data directory")
-	c.kill(place)
+	place.Kill()
 
 	place.dir, place.flags = own, nil
 	c.start(place, "new")

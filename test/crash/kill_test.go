@@ -54,7 +54,7 @@ func TestKilledServer_LosesNothing(t *testing.T) {
 		signal := func(name string, sig syscall.Signal) {
 			did[name]++
 			if err := p.Process.Signal(sig); err != nil {
-				t.Fatalf("%s: %v\n%s", name, err, p.output)
+				t.Fatalf("%s: %v\n%s", name, err, p.Log)
 			}
 		}
 		want := 0
@@ -76,8 +76,8 @@ func TestKilledServer_LosesNothing(t *testing.T) {
 			signal("SIGHUP", syscall.SIGHUP) // reloads the configuration
 			signal("SIGTERM", syscall.SIGTERM)
 		}
-		if code := p.code(t); code != want {
-			t.Fatalf("seed %d: exit code %d, want %d:\n%s", seed, code, want, p.output)
+		if code := p.ExitCode(t); code != want {
+			t.Fatalf("seed %d: exit code %d, want %d:\n%s", seed, code, want, p.Log)
 		}
 		seen.epoch.Add(1)
 	}

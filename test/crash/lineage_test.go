@@ -31,7 +31,7 @@ func (c *cluster) awaitFormat() {
 	c.t.Helper()
 	c.await("the history ID to be confirmed", func() bool {
 		return slices.ContainsFunc(c.members, func(m *clusterMember) bool {
-			return strings.Contains(m.output.String(), "committed the history ID")
+			return strings.Contains(m.Log.String(), "committed the history ID")
 		})
 	})
 }
@@ -44,7 +44,7 @@ func TestHistory_TellsClustersWithTheSameIDApart(t *testing.T) {
 	const same = "--initial-advertise-peer-urls=http://localhost:2380"
 	serve := func(s site, flags ...string) *process {
 		p := s.start(t, flags...)
-		wait.For(t, "the server", func() bool { return strings.Contains(p.output.String(), "ready to serve") })
+		wait.For(t, "the server", func() bool { return strings.Contains(p.Log.String(), "ready to serve") })
 		return p
 	}
 	ctl := func(s site, args ...string) string {
@@ -62,20 +62,19 @@ func TestHistory_TellsClustersWithTheSameIDApart(t *testing.T) {
 	export := filepath.Join(dir, "app.yaml")
 	ctl(source, "export", "/app/", export)
 	wait.For(t, "the follower to record the history", func() bool {
-		return strings.Contains(following.output.String(), "recorded the history")
+		return strings.Contains(following.Log.String(), "recorded the history")
 	})
 
 	// The new cluster reaches the same revision, so only its lineage differs.
-	_ = first.Process.Kill()
-	<-first.ended
+	first.Kill()
 	source.dir += "2"
 	serve(source, same)
 	ctl(source, "put", "/app/k", "new")
-	if code := mirroring.code(t); code != 1 || !strings.Contains(mirroring.output.String(), "restored or replaced") {
-		t.Errorf("make-mirror has ended with %d: %s", code, mirroring.output)
+	if code := mirroring.ExitCode(t); code != 1 || !strings.Contains(mirroring.Log.String(), "restored or replaced") {
+		t.Errorf("make-mirror has ended with %d: %s", code, mirroring.Log)
 	}
 	wait.For(t, "the follower to notice", func() bool {
-		return strings.Contains(following.output.String(), "with the history ID")
+		return strings.Contains(following.Log.String(), "with the history ID")
 	})
 	if out := ctl(source, "apply", "--dry-run", export, "/app/"); !strings.Contains(out,
 		"the export is of another cluster") {

@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -83,7 +84,7 @@ func newScene(t *testing.T, c cell) *scene {
 	t.Cleanup(func() {
 		for _, m := range s.members {
 			if t.Failed() && m.process != nil {
-				t.Logf("%s:\n%s%s", m.name, s.logs[m], m.output)
+				t.Logf("%s:\n%s%s", m.name, s.logs[m], m.Log)
 			}
 		}
 	})
@@ -121,11 +122,7 @@ func (s *scene) launch(members ...*clusterMember) {
 }
 
 func (s *scene) initialCluster() string {
-	var all []string
-	for _, m := range s.initialMembers {
-		all = append(all, m.name+"="+m.url)
-	}
-	return "--initial-cluster=" + strings.Join(all, ",")
+	return harness.InitialCluster(s.initialMembers, (*clusterMember).identity)
 }
 
 func (s *scene) awaitReady(members ...*clusterMember) {
@@ -140,7 +137,7 @@ func (s *scene) killAll(members ...*clusterMember) {
 		_ = m.Process.Kill() // or it has ended
 	}
 	for _, m := range members {
-		<-m.ended
+		<-m.Exited()
 	}
 }
 
@@ -174,7 +171,7 @@ func keysAt(m *clusterMember, options ...clientv3.OpOption) (keys []string) {
 // copyDisks copies the directories of the affected members at one instant.
 func (s *scene) copyDisks() {
 	for _, m := range s.affected {
-		m.pause(s.t)
+		m.Pause(s.t)
 	}
 	for _, m := range s.affected {
 		run(s.t, "cp", "-a", m.dir, m.dir+".copy")
@@ -262,8 +259,8 @@ func (s *scene) runClones() {
 		clones = append(clones, clone)
 	}
 	for _, clone := range clones {
-		if code := clone.code(s.t); code != 1 || !strings.Contains(clone.output.String(), "`kvorum rejoin ") {
-			s.t.Errorf("the clone of %s has ended with %d:\n%s", clone.name, code, clone.output)
+		if code := clone.ExitCode(s.t); code != 1 || !strings.Contains(clone.Log.String(), "`kvorum rejoin ") {
+			s.t.Errorf("the clone of %s has ended with %d:\n%s", clone.name, code, clone.Log)
 		}
 	}
 	s.await("the cluster", func() bool { return s.whole("late") })
@@ -324,8 +321,8 @@ func (s *scene) operate(key string, wrong []*clusterMember, beforeRecover func()
 // supervise restarts members as their logs say, and returns all logs. A wrong member rejoins once that is advised.
 func (s *scene) supervise(wrong []*clusterMember) (logs string) {
 	for _, m := range s.members {
-		ended := !m.running()
-		log := m.output.String()
+		ended := !m.Running()
+		log := m.Log.String()
 		logs += s.logs[m] + log
 		switch command := rejoinAdvice.FindStringSubmatch(log); {
 		case ended && strings.Contains(log, "when it is started again"):
@@ -334,7 +331,7 @@ func (s *scene) supervise(wrong []*clusterMember) (logs string) {
 		case ended && command != nil:
 			run(s.t, append([]string{kvorum}, strings.Fields(command[1])[1:]...)...)
 		case !ended && strings.Contains(log, "'kvorum rejoin'"): // it only logs that the others reject it
-			s.kill(m)
+			m.Kill()
 			s.rejoin(m)
 		default:
 			continue
@@ -368,7 +365,7 @@ func (s *scene) recover(command string, addOthers bool) {
 		if _, err := os.Stat(m.dir + "/table"); addOthers && err == nil && !slices.Contains(argv, m.dir) {
 			argv = append(argv, m.dir)
 		}
-		s.logs[m] += m.output.String()
+		s.logs[m] += m.Log.String()
 	}
 	target := filepath.Join(s.t.TempDir(), "recovered")
 	out, err := exec.Command(kvorum, append(argv[1:], "--data-dir="+target)...).CombinedOutput()
@@ -405,7 +402,7 @@ func (s *scene) recover(command string, addOthers bool) {
 func (s *scene) whole(key string) bool {
 	var histories, keys []string
 	for _, m := range s.members {
-		if !m.running() || !strings.Contains(m.output.String(), "ready to ") {
+		if !m.Running() || !strings.Contains(m.Log.String(), "ready to ") {
 			return false
 		}
 		if m == s.witness {

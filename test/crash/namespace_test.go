@@ -3,8 +3,8 @@
 package crash
 
 import (
+	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/netns"
 )
 
@@ -157,31 +158,50 @@ func (m *machine) permit() {
 type resident struct {
 	name, dir string
 	at        *machine
+	url       string   // advertised to the other members
 	argv      []string // the program and its command; default: the server of this tree
 	*process
 	client *clientv3.Client
 }
 
-// start starts a member, which advertises a URL to the others.
+// newResident returns a member that has not started. It advertises the address of its machine.
+func newResident(number int, at *machine) *resident {
+	return &resident{name: fmt.Sprint("m", number), dir: filepath.Join(at.t.TempDir(), "data"), at: at, url: at.url()}
+}
+
+func (r *resident) identity() harness.Member {
+	identity := harness.OnHost(r.name, r.dir, r.at.address)
+	identity.AdvertisedPeerURL = r.url
+	return identity
+}
+
+// bootstrapResidents starts the initial members of a cluster, and waits until they serve.
+func bootstrapResidents(t testing.TB, members []*resident, flags func(*resident) []string) {
+	t.Helper()
+	harness.StartCluster(t, members, harness.Backend[*resident]{
+		Identify: (*resident).identity, Timeout: timeout,
+		Probe: func(m *resident, ctx context.Context) error { return probeRead(ctx, m.client) },
+		Launch: func(m *resident, initialCluster string) harness.Process {
+			m.start(m.at, m.url, append(flags(m), initialCluster)...)
+			return m.process
+		},
+	})
+}
+
+// start starts a member on a machine, and lets it advertise a URL.
 func (r *resident) start(at *machine, url string, flags ...string) {
-	r.at = at
-	if _, err := netip.ParseAddr(at.address); err != nil {
-		at.t.Fatal(err)
-	}
-	client, peer := "http://"+at.address+":2379", "http://"+at.address+":2380"
+	r.at, r.url = at, url
 	if r.argv == nil {
 		r.argv = []string{kvorum, "server"}
 	}
-	r.process = start(at.t, slices.Concat([]string{
-		"ip", "netns", "exec", at.space, "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, at.hosts,
-	}, r.argv, []string{
-		"--name=" + r.name, "--data-dir=" + r.dir,
-		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
-		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + url,
-		"--heartbeat-interval=50", "--election-timeout=500",
-	}, flags)...)
+	withHosts := netns.In(at.space, "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, at.hosts)
+	own := r.identity().Flags("--heartbeat-interval=50", "--election-timeout=500")
+	r.process = start(at.t, slices.Concat(withHosts, r.argv, own, flags)...)
 	r.client = clientOf(at)
 }
+
+// defaultTimeouts undo the fast elections of resident.start.
+var defaultTimeouts = []string{"--heartbeat-interval=100", "--election-timeout=1000"}
 
 func clientOf(m *machine) *clientv3.Client { return client(m.t, m.address+":2379") }
 

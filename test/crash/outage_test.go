@@ -69,7 +69,7 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut, writes int) {
 	if left := c.network.Untruncated(); left > 0 {
 		t.Errorf("%d snapshots were cut, should be %d", cut-left, cut)
 	}
-	if text := away.output.String(); strings.Count(text, "received snapshot") != 1 {
+	if text := away.Log.String(); strings.Count(text, "received snapshot") != 1 {
 		t.Errorf("it should have got one snapshot:\n%s", text)
 	}
 	if left, err := os.ReadDir(receivedDir(away)); err != nil || len(left) > 0 {
@@ -86,7 +86,7 @@ func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
 	leader := c.leader()
 	const cut = 3
 	c.interruptSnapshots(c.others(leader)[0], cut, writesBeyondLog)
-	if text := leader.output.String(); strings.Count(text, "continuing to send a snapshot") != cut || strings.Contains(text, "failed to send snapshot") {
+	if text := leader.Log.String(); strings.Count(text, "continuing to send a snapshot") != cut || strings.Contains(text, "failed to send snapshot") {
 		t.Errorf("the leader should have continued one snapshot %d times:\n%s", cut, text)
 	}
 }
@@ -117,8 +117,8 @@ func TestPeerPort_SurvivesGarbage(t *testing.T) {
 	}
 	c.wantEqual()
 	for _, m := range c.members {
-		if !m.running() {
-			t.Errorf("%s has ended:\n%s", m.name, m.output)
+		if !m.Running() {
+			t.Errorf("%s has ended:\n%s", m.name, m.Log)
 		}
 	}
 }

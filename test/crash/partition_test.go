@@ -48,7 +48,7 @@ func (c *cluster) keepOutput() {
 		return
 	}
 	for _, m := range c.members {
-		if err := os.WriteFile(filepath.Join(dir, m.name), []byte(m.output.String()), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, m.name), []byte(m.Log.String()), 0o600); err != nil {
 			c.t.Error(err)
 		}
 	}
@@ -78,11 +78,11 @@ func (c *cluster) any(rng *rand.Rand) *clusterMember { return c.members[rng.IntN
 // killed kills members.
 func (c *cluster) killed(some ...*clusterMember) (undo func()) {
 	for _, m := range some {
-		c.kill(m)
+		m.Kill()
 	}
 	return func() {
 		for _, m := range some {
-			if !m.running() {
+			if !m.Running() {
 				c.start(m, "new")
 			}
 		}
@@ -102,7 +102,7 @@ func paused(m *clusterMember) (undo func()) {
 // executes reports whether the process has neither stopped nor ended.
 func (p *process) executes() bool {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Process.Pid))
-	return err == nil && p.running() && !strings.Contains(string(status), "State:\tT")
+	return err == nil && p.Running() && !strings.Contains(string(status), "State:\tT")
 }
 
 // whoLeads calls do with the leader, if there is one.

@@ -56,7 +56,7 @@ func TestHangingDisk_MovesLeadershipOnce(t *testing.T) {
 	}
 	t.Logf("writes paused for %v", pause)
 	if now := c.status(c.members[1]); now.RaftTerm != term+1 || now.Leader == first.id {
-		t.Errorf("term %d, leader %x; the disk of %x hangs since term %d\n%s", now.RaftTerm, now.Leader, first.id, term, c.members[1].output)
+		t.Errorf("term %d, leader %x; the disk of %x hangs since term %d\n%s", now.RaftTerm, now.Leader, first.id, term, c.members[1].Log)
 	}
 	profile, err := (&http.Client{Timeout: timeout}).Get(first.site.url() + "/debug/pprof/heap?gc=1")
 	if err != nil {

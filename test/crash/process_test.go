@@ -62,19 +62,14 @@ func (s site) flags(more ...string) []string {
 }
 
 // process is a running server.
-type process struct {
-	*launch.Child
-	output *launch.Log
-	ended  <-chan struct{}
-}
+type process struct{ *launch.Child }
 
 // start starts a server by its command line, which may start with another
 // program that runs it.
 func start(t testing.TB, argv ...string) *process {
 	t.Helper()
 	program.Current(t) // a cached result must depend on the source
-	p := launch.Start(t, exec.Command(argv[0], argv[1:]...))
-	return &process{p, p.Log, p.Exited()}
+	return &process{launch.Start(t, exec.Command(argv[0], argv[1:]...))}
 }
 
 func (s site) start(t testing.TB, more ...string) *process {
@@ -82,18 +77,12 @@ func (s site) start(t testing.TB, more ...string) *process {
 	return start(t, append([]string{kvorum}, s.flags(more...)...)...)
 }
 
-func (p *process) pause(t testing.TB) { t.Helper(); p.Pause(t) }
-
-func (p *process) running() bool { return p.Running() }
-
-func (p *process) code(t testing.TB) int { t.Helper(); return p.ExitCode(t) }
-
 // ready waits until the server answers a linearizable read.
 func (p *process) ready(t testing.TB, c *clientv3.Client) {
 	t.Helper()
 	probe := func(ctx context.Context) error { return probeRead(ctx, c) }
 	if err := harness.AwaitServing(p, timeout, probe); err != nil {
-		t.Fatalf("the server does not serve: %v\n%s", err, p.output)
+		t.Fatalf("the server does not serve: %v\n%s", err, p.Log)
 	}
 }
 

@@ -61,7 +61,7 @@ func TestProxy_SurvivesMemberFailures(t *testing.T) {
 	through := client(t, addr)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("%s", p.output)
+			t.Logf("%s", p.Log)
 		}
 	})
 	early := make(chan error, 1)
@@ -76,7 +76,7 @@ func TestProxy_SurvivesMemberFailures(t *testing.T) {
 	}
 	c.ready()
 	if err := <-early; err != nil {
-		t.Fatalf("a call before the cluster started: %v\n%s", err, p.output)
+		t.Fatalf("a call before the cluster started: %v\n%s", err, p.Log)
 	}
 
 	wantAll := func() {
@@ -138,14 +138,14 @@ func TestProxy_SurvivesMemberFailures(t *testing.T) {
 	more()
 	for i, m := range slices.Clone(c.members) {
 		if i == 1 { // a member that is silent, but connected
-			m.pause(t)
+			m.Pause(t)
 			more()
 			if err := m.Process.Signal(syscall.SIGCONT); err != nil {
 				t.Fatal(err)
 			}
 			continue
 		}
-		c.kill(m)
+		m.Kill()
 		more()
 		c.start(m, "new")
 		m.ready(t, m.client)
@@ -164,8 +164,8 @@ func TestProxy_SurvivesMemberFailures(t *testing.T) {
 	if err := p.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if code := p.code(t); code != 0 {
-		t.Errorf("the proxy ended with %d:\n%s", code, p.output)
+	if code := p.ExitCode(t); code != 0 {
+		t.Errorf("the proxy ended with %d:\n%s", code, p.Log)
 	}
 }
 

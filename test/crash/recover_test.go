@@ -32,30 +32,30 @@ func TestRecover_LosesNothing(t *testing.T) {
 	put(100)
 	best := c.leader()
 	behind, lost := c.others(best)[0], c.others(best)[1]
-	c.kill(behind)
+	behind.Kill()
 	put(300)
 
 	recover := func(arguments ...string) *process {
 		return start(t, append([]string{kvorum, "recover"}, arguments...)...)
 	}
 	to := newSite(t)
-	if p := recover(best.dir, behind.dir, "--data-dir="+to.dir); p.code(t) == 0 || !strings.Contains(p.output.String(), "is in use by process") {
-		t.Errorf("the directory of a running member is not refused: %s", p.output)
+	if p := recover(best.dir, behind.dir, "--data-dir="+to.dir); p.ExitCode(t) == 0 || !strings.Contains(p.Log.String(), "is in use by process") {
+		t.Errorf("the directory of a running member is not refused: %s", p.Log)
 	}
-	c.kill(best)
-	c.kill(lost)
+	best.Kill()
+	lost.Kill()
 	if err := os.RemoveAll(lost.dir); err != nil {
 		t.Fatal(err)
 	}
 	before := contents(t, best.dir)
 	for _, arguments := range [][]string{{best.dir, behind.dir}, {behind.dir, best.dir}} {
 		p := recover(arguments...)
-		if p.code(t) != 0 || !strings.Contains(p.output.String(), best.dir+" is the best. Every change that was acknowledged is in it.") {
-			t.Errorf("recover %v: %s", arguments, p.output)
+		if p.ExitCode(t) != 0 || !strings.Contains(p.Log.String(), best.dir+" is the best. Every change that was acknowledged is in it.") {
+			t.Errorf("recover %v: %s", arguments, p.Log)
 		}
 	}
-	if p := recover(behind.dir); p.code(t) != 0 || !strings.Contains(p.output.String(), "may be missing") {
-		t.Errorf("one of three directories is said to be complete: %s", p.output)
+	if p := recover(behind.dir); p.ExitCode(t) != 0 || !strings.Contains(p.Log.String(), "may be missing") {
+		t.Errorf("one of three directories is said to be complete: %s", p.Log)
 	}
 
 	// Killed at any time, the command leaves a complete new directory or starts again.
@@ -63,15 +63,14 @@ func TestRecover_LosesNothing(t *testing.T) {
 	for i, done := 0, false; !done; i++ {
 		p := recover(best.dir, behind.dir, "--data-dir="+to.dir)
 		select {
-		case <-p.ended:
+		case <-p.Exited():
 			done = true
 		case <-time.After(time.Duration(10*i) * time.Millisecond):
-			_ = p.Process.Kill() // or it has ended
-			<-p.ended
+			p.Kill()
 			interrupted++
 		}
-		if done && p.code(t) != 0 && !strings.Contains(p.output.String(), "not empty") {
-			t.Fatalf("after %d kills: %s", interrupted, p.output)
+		if done && p.ExitCode(t) != 0 && !strings.Contains(p.Log.String(), "not empty") {
+			t.Fatalf("after %d kills: %s", interrupted, p.Log)
 		}
 	}
 	t.Logf("killed %d times", interrupted)

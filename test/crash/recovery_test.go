@@ -74,7 +74,7 @@ var readers = []struct{ method, path, body string }{
 func restartAlone(t *testing.T, c *cluster, check func(path, response string)) {
 	t.Helper()
 	for _, m := range c.members {
-		c.kill(m)
+		m.Kill()
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
@@ -106,7 +106,7 @@ func TestRestart_NeverServesThePast(t *testing.T) {
 				}
 			})
 
-			c.kill(m)
+			m.Kill()
 			watch := m.site.client(t)
 			c.start(m, "new")
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)

@@ -6,11 +6,8 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -114,24 +111,15 @@ func TestDistantRegions_KeepTheirLeader(t *testing.T) {
 		return distance{time.Duration(from+to-2) * 30 * time.Millisecond, 0.02}
 	}}
 	var members []*resident
-	var urls, initial []string
 	for i := range 3 {
-		m := &resident{name: fmt.Sprint("m", i+1), dir: filepath.Join(t.TempDir(), "data"), at: l.machine(i + 1)}
+		m := newResident(i+1, l.machine(i+1))
+		m.url = "http://" + far.shore(m.at, i+1) + ":2380"
 		members = append(members, m)
-		urls = append(urls, "http://"+netip.AddrPortFrom(netip.MustParseAddr(far.shore(m.at, i+1)), 2380).String())
-		initial = append(initial, m.name+"="+urls[i])
 	}
 	for i := range members {
 		go far.carry(i + 1)
 	}
-	for i, m := range members {
-		m.start(m.at, urls[i], "--initial-cluster="+strings.Join(initial, ","), "--listen-peer-urls="+urls[i],
-			"--heartbeat-interval=100", "--election-timeout=1000")
-	}
-	for _, m := range members {
-		m.ready(t, m.client)
-	}
-
+	bootstrapResidents(t, members, func(m *resident) []string { return append([]string{"--listen-peer-urls=" + m.url}, defaultTimeouts...) })
 	status := func(m *resident) *clientv3.StatusResponse {
 		r, err := m.client.Status(t.Context(), m.at.address+":2379")
 		if err != nil {
@@ -151,7 +139,7 @@ func TestDistantRegions_KeepTheirLeader(t *testing.T) {
 	if last := status(members[0]); last.RaftTerm != first.RaftTerm {
 		t.Errorf("%d elections in %v", last.RaftTerm-first.RaftTerm, *regionsFor)
 		for _, m := range members {
-			t.Logf("%s:\n%s", m.name, m.output)
+			t.Logf("%s:\n%s", m.name, m.Log)
 		}
 		return
 	}

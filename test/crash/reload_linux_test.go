@@ -30,12 +30,12 @@ func TestHangup_ReloadsConfiguration(t *testing.T) {
 		} else if err := p.Process.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
-		wait.For(t, "the log to contain "+logged, func() bool { return strings.Contains(p.output.String(), logged) })
+		wait.For(t, "the log to contain "+logged, func() bool { return strings.Contains(p.Log.String(), logged) })
 	}
 	reload("quota-backend-bytes: 1GiB", "ready to serve")
 	reload("quota-backend-bytes: lots", "the configuration is invalid: the server keeps the previous settings")
 	reload("quota-backend-bytes: 3GiB", `"from":"1073741824","to":"3221225472"`)
-	if !p.running() {
+	if !p.Running() {
 		t.Error("the server has ended")
 	}
 }

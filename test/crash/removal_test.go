@@ -45,7 +45,7 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	c.kill(victim)
+	victim.Kill()
 	c.start(victim, "new")
 	victim.ready(t, victim.client)
 }

@@ -42,12 +42,12 @@ func TestDamagedBlock_StopsASingleMember(t *testing.T) {
 			}
 			cancel()
 		}
-		if code := p.code(t); code != 1 {
+		if code := p.ExitCode(t); code != 1 {
 			t.Errorf("found by %s: exit code %d", finder, code)
 		}
 		for _, says := range []string{"this member stops serving", file, "only member", "kvorum recover " + s.dir} {
-			if !strings.Contains(p.output.String(), says) {
-				t.Errorf("found by %s: the log does not contain %q:\n%s", finder, says, p.output)
+			if !strings.Contains(p.Log.String(), says) {
+				t.Errorf("found by %s: the log does not contain %q:\n%s", finder, says, p.Log)
 			}
 		}
 		if finder == "verification" { // from now on, starts are refused
@@ -62,7 +62,7 @@ func TestDamagedBlock_StopsASingleMember(t *testing.T) {
 		p.ready(t, s.client(t))
 		wantWritten(t, s.client(t), all)
 		must(t, p.Process.Signal(syscall.SIGTERM))
-		p.code(t)
+		p.ExitCode(t)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestDamagedTable_IsRepairedFromAnotherMember(t *testing.T) {
 	c.awaitLog(m, "this member stops serving", file)
 
 	// Found at the start. The member knows no addresses, and its log is behind the copy.
-	c.kill(m)
+	m.Kill()
 	must(t, os.RemoveAll(filepath.Join(m.dir, "table")))
 	all = writeRandom(t, c.c, all, 30, 10)
 	own := []string{"--name=" + m.name, "--initial-advertise-peer-urls=" + m.url}
@@ -126,14 +126,14 @@ func TestDamagedTable_RepairKeepsTheLog(t *testing.T) {
 	c.stop(behind)
 	all = writeRandom(t, damaged.client, all, 10, 10)
 	term := c.status(damaged).RaftTerm
-	c.kill(lost)
-	c.kill(damaged)
+	lost.Kill()
+	damaged.Kill()
 	must(t, os.Remove(only(t, filepath.Join(damaged.dir, "table", "marker.*"))))
 
 	before := exactContents(t, damaged.dir)
 	c.start(damaged, "new")
-	if code := damaged.code(t); code != 1 || !strings.Contains(damaged.output.String(), "no other member provided") {
-		t.Errorf("without other members, it ended with %d:\n%s", code, damaged.output)
+	if code := damaged.ExitCode(t); code != 1 || !strings.Contains(damaged.Log.String(), "no other member provided") {
+		t.Errorf("without other members, it ended with %d:\n%s", code, damaged.Log)
 	}
 	wantUnchanged(t, damaged.dir, before)
 
@@ -153,7 +153,7 @@ func TestDamagedTable_IsRepairedBesideAWitness(t *testing.T) {
 	first, second := c.members[0], c.members[1]
 	all := writeRandom(t, c.c, nil, 10, 10)
 	for _, m := range []*clusterMember{witness, second} {
-		c.kill(m)
+		m.Kill()
 		must(t, os.RemoveAll(filepath.Join(m.dir, "table")))
 	}
 	c.joinWitness(witness, first)
@@ -161,7 +161,7 @@ func TestDamagedTable_IsRepairedBesideAWitness(t *testing.T) {
 	c.join(second, "--join="+first.peer)
 	c.wantRepaired(t, second, all)
 
-	c.kill(first)
+	first.Kill()
 	wantWritten(t, second.client, writeRandom(t, second.client, all, 1, 10))
 }
 
@@ -169,7 +169,7 @@ func TestDamagedTable_IsRepairedBesideAWitness(t *testing.T) {
 func (p *process) failsToWrite(t *testing.T, c *clientv3.Client) {
 	t.Helper()
 	wait.For(t, "the loss to be logged", func() bool {
-		return strings.Contains(p.output.String(), "data directory is lost")
+		return strings.Contains(p.Log.String(), "data directory is lost")
 	})
 	wait.For(t, "writes to fail", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -230,23 +230,23 @@ func TestLostDirectory_StopsWritesButNotSnapshots(t *testing.T) {
 			p.failsToWrite(t, c)
 			wait.For(t, "doctor to report the loss", func() bool {
 				doctor := start(t, kvorum, "doctor", "--endpoints", s.addr)
-				return doctor.code(t) == 1 && strings.Contains(doctor.output.String(), "has lost its data directory")
+				return doctor.ExitCode(t) == 1 && strings.Contains(doctor.Log.String(), "has lost its data directory")
 			})
 
 			file, to := filepath.Join(t.TempDir(), "saved.db"), newSite(t)
 			for _, arguments := range [][]string{
 				{"save", file, "--endpoints", s.addr}, {"restore", file, "--data-dir", to.dir},
 			} {
-				if command := start(t, append([]string{kvorum, "snapshot"}, arguments...)...); command.code(t) != 0 {
-					t.Fatalf("%s\n%s", command.output, p.output)
+				if command := start(t, append([]string{kvorum, "snapshot"}, arguments...)...); command.ExitCode(t) != 0 {
+					t.Fatalf("%s\n%s", command.Log, p.Log)
 				}
 			}
 			to.start(t).ready(t, to.client(t))
 			wantWritten(t, to.client(t), all)
 
 			must(t, p.Process.Signal(syscall.SIGTERM))
-			if code := p.code(t); code != 1 {
-				t.Errorf("exit code %d:\n%s", code, p.output)
+			if code := p.ExitCode(t); code != 1 {
+				t.Errorf("exit code %d:\n%s", code, p.Log)
 			}
 			if name == "replaced" {
 				wantUnchanged(t, s.dir, before)
@@ -267,8 +267,8 @@ func TestLostDirectory_OtherMembersContinue(t *testing.T) {
 
 	wait.For(t, "doctor to report the loss at another member, without blaming the network", func() bool {
 		doctor := start(t, kvorum, "doctor", "--endpoints", c.others(m)[0].addr)
-		return doctor.code(t) == 1 && strings.Contains(doctor.output.String(), "has lost its data directory") &&
-			!strings.Contains(doctor.output.String(), "firewalls")
+		return doctor.ExitCode(t) == 1 && strings.Contains(doctor.Log.String(), "has lost its data directory") &&
+			!strings.Contains(doctor.Log.String(), "firewalls")
 	})
 }
 
@@ -282,20 +282,20 @@ func TestLostDirectory_AllowsALoginForTheSnapshot(t *testing.T) {
 		return start(t, slices.Concat([]string{kvorum, "--endpoints", s.addr}, arguments)...)
 	}
 	for _, arguments := range [][]string{{"user", "add", "root:secret"}, {"auth", "enable"}} {
-		if done := command(arguments...); done.code(t) != 0 {
-			t.Fatal(done.output)
+		if done := command(arguments...); done.ExitCode(t) != 0 {
+			t.Fatal(done.Log)
 		}
 	}
 	p.awaitOpenTable(t, s)
 	must(t, os.RemoveAll(s.dir))
-	wait.For(t, "writes to stop", func() bool { return command("--user", "root:secret", "put", "k", "v").code(t) != 0 })
+	wait.For(t, "writes to stop", func() bool { return command("--user", "root:secret", "put", "k", "v").ExitCode(t) != 0 })
 
 	file := filepath.Join(t.TempDir(), "saved.db")
-	if wrong := command("--user", "root:wrong", "snapshot", "save", file); wrong.code(t) == 0 {
+	if wrong := command("--user", "root:wrong", "snapshot", "save", file); wrong.ExitCode(t) == 0 {
 		t.Error("a wrong password is accepted")
 	}
-	if save := command("--user", "root:secret", "snapshot", "save", file); save.code(t) != 0 {
-		t.Errorf("%s\n%s", save.output, p.output)
+	if save := command("--user", "root:secret", "snapshot", "save", file); save.ExitCode(t) != 0 {
+		t.Errorf("%s\n%s", save.Log, p.Log)
 	}
 }
 
@@ -318,7 +318,7 @@ func TestDamagedTable_IsRepairedWithoutAHistoryFile(t *testing.T) {
 	// The other members bootstrap a new cluster with the same IDs.
 	damage()
 	for _, other := range c.others(m) {
-		c.kill(other)
+		other.Kill()
 		must(t, os.RemoveAll(other.dir))
 	}
 	for _, other := range c.others(m) {
@@ -328,8 +328,8 @@ func TestDamagedTable_IsRepairedWithoutAHistoryFile(t *testing.T) {
 	other.ready(t, other.client)
 	writeRandom(t, other.client, nil, 50, 10)
 	c.start(m, "new")
-	if code := m.code(t); code != 1 || !strings.Contains(m.output.String(), "may belong to another cluster") {
-		t.Errorf("beside another cluster, the member exited with %d:\n%s", code, m.output)
+	if code := m.ExitCode(t); code != 1 || !strings.Contains(m.Log.String(), "may belong to another cluster") {
+		t.Errorf("beside another cluster, the member exited with %d:\n%s", code, m.Log)
 	}
 }
 

@@ -79,7 +79,7 @@ func (c *cluster) awaitDNS(address string, code int) {
 // dnsAddress returns the address that the system has chosen for a member's DNS server.
 func (c *cluster) dnsAddress(m *clusterMember) string {
 	c.awaitLog(m, "serving DNS")
-	_, rest, _ := strings.Cut(m.output.String(), `"serving DNS","address":"`)
+	_, rest, _ := strings.Cut(m.Log.String(), `"serving DNS","address":"`)
 	address, _, _ := strings.Cut(rest, `"`)
 	return address
 }
@@ -150,7 +150,7 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	c.awaitDNS(resolver, dns.RcodeSuccess)
 
 	// While it is away, the cluster enables authentication and compacts its history.
-	c.kill(r)
+	r.Kill()
 	cut(network.Fault{Refuse: true})
 	c.put(100, 1000)
 	succeeds(t, "compact", func() error { _, err := c.c.Compact(ctx, c.status(voter).Header.Revision); return err })
@@ -190,8 +190,8 @@ func TestReplica_ChangesItsRoleOnlyByRejoining(t *testing.T) {
 	rejects := func(text string, flags ...string) {
 		t.Helper()
 		c.startJoining(r, voter, flags...)
-		if code := r.code(t); code == 0 || !strings.Contains(r.output.String(), text) {
-			t.Errorf("a start with %q ended with %d:\n%s", flags, code, r.output)
+		if code := r.ExitCode(t); code == 0 || !strings.Contains(r.Log.String(), text) {
+			t.Errorf("a start with %q ended with %d:\n%s", flags, code, r.Log)
 		}
 	}
 	rejoin := func(flags ...string) *pb.Member {

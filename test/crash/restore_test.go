@@ -33,15 +33,15 @@ func TestRestore_Killed(t *testing.T) {
 		}
 	}
 	file := filepath.Join(t.TempDir(), "backup.db")
-	if p := start(t, kvorum, "--endpoints="+from.addr, "snapshot", "save", file); p.code(t) != 0 {
-		t.Fatalf("save: %s", p.output)
+	if p := start(t, kvorum, "--endpoints="+from.addr, "snapshot", "save", file); p.ExitCode(t) != 0 {
+		t.Fatalf("save: %s", p.Log)
 	}
 
 	to := newSite(t)
 	restore := func() *process { return start(t, kvorum, "snapshot", "restore", file, "--data-dir="+to.dir) }
 	began := time.Now()
-	if p := restore(); p.code(t) != 0 || !strings.Contains(p.output.String(), "Warning: authentication is disabled") {
-		t.Fatalf("restore: %s", p.output)
+	if p := restore(); p.ExitCode(t) != 0 || !strings.Contains(p.Log.String(), "Warning: authentication is disabled") {
+		t.Fatalf("restore: %s", p.Log)
 	}
 	duration := time.Since(began)
 
@@ -52,18 +52,17 @@ func TestRestore_Killed(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := restore()
-		for _, err := os.Stat(to.dir); err != nil && p.running(); _, err = os.Stat(to.dir) {
+		for _, err := os.Stat(to.dir); err != nil && p.Running(); _, err = os.Stat(to.dir) {
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(duration * time.Duration(i) / kills)
-		_ = p.Process.Kill() // or it has ended
-		<-p.ended
+		p.Kill()
 
 		again := restore()
-		if again.code(t) == 0 {
+		if again.ExitCode(t) == 0 {
 			interrupted++
-		} else if !strings.Contains(again.output.String(), "not empty") {
-			t.Errorf("restore after kill %d: %s", i, again.output)
+		} else if !strings.Contains(again.Log.String(), "not empty") {
+			t.Errorf("restore after kill %d: %s", i, again.Log)
 		}
 		wantKeys(t, to, keys)
 	}
@@ -85,8 +84,8 @@ func TestRestore_KilledAtEachStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "backup.db")
-	if p := start(t, kvorum, "--endpoints="+from.addr, "snapshot", "save", file); p.code(t) != 0 {
-		t.Fatalf("save: %s", p.output)
+	if p := start(t, kvorum, "--endpoints="+from.addr, "snapshot", "save", file); p.ExitCode(t) != 0 {
+		t.Fatalf("save: %s", p.Log)
 	}
 
 	again, finished := 0, 0
@@ -99,14 +98,14 @@ func TestRestore_KilledAtEachStep(t *testing.T) {
 			restore := []string{kvorum, "snapshot", "restore", file, "--data-dir=" + to.dir}
 			p := start(t, append([]string{"strace", "-f", "-o", os.DevNull, "-e", "trace=" + call,
 				"-e", fmt.Sprintf("inject=%s:signal=KILL:when=%d", call, when)}, restore...)...)
-			if killed = p.code(t) != 0; !killed {
+			if killed = p.ExitCode(t) != 0; !killed {
 				continue
 			}
-			if p := start(t, restore...); p.code(t) == 0 {
+			if p := start(t, restore...); p.ExitCode(t) == 0 {
 				again++
 				continue
-			} else if !strings.Contains(p.output.String(), "not empty") {
-				t.Fatalf("the restore after a kill at %s %d: %s", call, when, p.output)
+			} else if !strings.Contains(p.Log.String(), "not empty") {
+				t.Fatalf("the restore after a kill at %s %d: %s", call, when, p.Log)
 			}
 			finished++
 			wantKeys(t, to, 1)
@@ -123,6 +122,5 @@ func wantKeys(t *testing.T, s site, want int64) {
 	if r, err := c.Get(t.Context(), "key", clientv3.WithPrefix(), clientv3.WithCountOnly()); err != nil || r.Count != want {
 		t.Errorf("%v keys, %v; want %d", r, err, want)
 	}
-	_ = p.Process.Kill()
-	<-p.ended
+	p.Kill()
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/certificate"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -90,22 +91,8 @@ func (h *trustHost) file(name string) string {
 
 func (h *trustHost) start(ready string) {
 	h.t.Helper()
-	p := start(h.t, h.shell(h.command)...)
-	h.process = p
-	h.t.Cleanup(func() {
-		if h.t.Failed() {
-			h.t.Logf("%s:\n%s", h.name, p.output)
-		}
-	})
-	wait.For(h.t, h.name+" to be ready", func() bool { return !p.running() || strings.Contains(p.output.String(), ready) })
-	if !p.running() {
-		h.t.Fatalf("%s has stopped", h.name)
-	}
-}
-
-func (h *trustHost) kill() {
-	_ = h.Process.Kill() // or it has ended
-	<-h.ended
+	h.process = start(h.t, h.shell(h.command)...)
+	harness.AwaitLog(h.t, h.name, h, h.Log.String, ready)
 }
 
 // serve starts a member with data, or a witness if that is the name of the host.
@@ -294,7 +281,7 @@ func TestRevocation_AppliesToMembersAndProxies(t *testing.T) {
 	for _, h := range []*trustHost{m1, hosts[1], proxy} {
 		ended, open = append(ended, openWatch(t, lost, h.url(), token)), append(open, openWatch(t, kept, h.url(), token))
 	}
-	m3.kill() // it misses the revocation
+	m3.Kill() // it misses the revocation
 	m1.fails(m1.client()+" cert revoke lost/root.crt", "user name is empty")
 	m1.fails(m1.client()+" cert revoke lost/ca.crt", "certificate of a CA")
 	m1.fails(m1.client()+" cert revoke lost/root.key", "root.key")
@@ -304,7 +291,7 @@ func TestRevocation_AppliesToMembersAndProxies(t *testing.T) {
 		wait.For(t, "the end of a watch with the revoked certificate", has)
 	}
 	m3.start("ready to ")
-	proxy.kill()
+	proxy.Kill()
 	proxy.start("started gRPC proxy")
 	accepted := func(config *tls.Config, want bool) {
 		t.Helper()
@@ -378,7 +365,7 @@ func TestRotation_FailsNoRequest(t *testing.T) {
 		if status := rangeStatus(old, h.url(), ""); status != 0 {
 			t.Errorf("%s: status %d for a certificate of the former CA", h.name, status)
 		}
-		if log := h.output.String(); strings.Contains(log, "closed connection on peer endpoint") {
+		if log := h.Log.String(); strings.Contains(log, "closed connection on peer endpoint") {
 			t.Errorf("%s has closed a connection to a member", h.name)
 		}
 	}
@@ -387,16 +374,16 @@ func TestRotation_FailsNoRequest(t *testing.T) {
 
 	// A token survives a restart. A member rejoins, although its flags contain a token of the former CA.
 	tokens = []string{m2.login()}
-	m2.kill()
+	m2.Kill()
 	m2.start("ready to ")
-	m3.kill()
+	m3.Kill()
 	m3.sh("kvorum rejoin --join " + m1.address + ":12380")
 	m3.start("ready to ")
 	wantTokens(http.StatusOK)
 
 	// A recovered cluster keeps the new CA.
 	for _, h := range hosts {
-		h.kill()
+		h.Kill()
 	}
 	out := m2.sh("kvorum recover kvorum/m2 --data-dir recovered")
 	m2.command += strings.TrimPrefix(printed(t, out, "kvorum server"), "kvorum server")
@@ -421,9 +408,9 @@ func TestWitness_HasNoKeyThatGrantsAccess(t *testing.T) {
 	m1.fails("kvorum cert rotate --finish", "missing on witness")
 	witness.sh(printed(t, steps, "kvorum cert rotate --join"))
 	m1.sh(printed(t, steps, "kvorum cert rotate --finish"))
-	witness.kill()
+	witness.Kill()
 	witness.start("ready to ")
-	witness.kill()
+	witness.Kill()
 	witness.sh("kvorum rejoin --join " + m1.address + ":12380")
 	witness.start("ready to ")
 	if _, err := os.Stat(witness.file("authority.pem")); err == nil {
@@ -452,7 +439,7 @@ func TestWitness_HasNoKeyThatGrantsAccess(t *testing.T) {
 	rejects("/witness-certificate", fmt.Sprintf(`{"id":%d}`, id), "is not the witness")
 	rejects("/rotation", `{}`, "member with data")
 
-	m2.kill()
+	m2.Kill()
 	m1.admin("put a b") // the witness votes
 	m2.start("ready to ")
 	witnessID, _, _ := strings.Cut(lineWith(t, m1.admin("member list"), ", witness, "), ",")
@@ -470,8 +457,8 @@ func TestWitness_DeletesKeyOfCA(t *testing.T) {
 	witness.command = fmt.Sprintf("kvorum witness --authority-file authority.pem --join %s:12380 "+
 		"--listen-peer-urls https://%s:12380", m1.address, witness.address)
 	witness.start("deleted its copy of the CA's key")
-	wait.For(t, "the witness to vote", func() bool { return strings.Contains(witness.output.String(), "ready to ") })
-	witness.kill()
+	wait.For(t, "the witness to vote", func() bool { return strings.Contains(witness.Log.String(), "ready to ") })
+	witness.Kill()
 	witness.start("ready to ")
 	if _, err := os.Stat(witness.file("authority.pem")); err == nil {
 		t.Error("the witness has the key of the CA")
@@ -487,7 +474,7 @@ func TestRotation_FollowsAuthorityFile(t *testing.T) {
 	m1.sh("kvorum cert client root --dir old")
 	steps := m1.sh("kvorum cert rotate --authority-file " + file)
 	m1.fails("kvorum cert rotate --authority-file "+file, "if the last rotation is finished")
-	wait.For(t, "the new CA", func() bool { return strings.Contains(m1.output.String(), "switched to the new CA") })
+	wait.For(t, "the new CA", func() bool { return strings.Contains(m1.Log.String(), "switched to the new CA") })
 	m1.sh(strings.Replace(printed(t, steps, "kvorum cert client"), "USER", "root", 1))
 	m1.sh(printed(t, steps, "kvorum cert rotate --finish"))
 	for name, want := range map[string]int{"old": 0, "new-certificates": http.StatusOK} {

@@ -114,8 +114,8 @@ func (c *routedCluster) startBalancer(port int, configuration string, argv ...st
 	write(c.t, file, []byte(configuration))
 	p := start(c.t, append(append([]string{"ip", "netns", "exec", c.balancer.space}, argv...), file)...)
 	wait.For(c.t, argv[0]+" to listen", func() bool {
-		if !p.running() {
-			c.t.Fatalf("%s has exited:\n%s", argv[0], p.output)
+		if !p.Running() {
+			c.t.Fatalf("%s has exited:\n%s", argv[0], p.Log)
 		}
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil

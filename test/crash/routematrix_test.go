@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,6 +25,7 @@ import (
 	clusterclient "github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/harness"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -51,7 +51,7 @@ var routeFaults = map[string]func(c *routedCluster, leader *resident) (undo func
 		return func() { c.start(m) }
 	},
 	"frozen": func(c *routedCluster, m *resident) func() {
-		m.pause(c.t)
+		m.Pause(c.t)
 		return func() { m.Signal(syscall.SIGCONT) }
 	},
 	"cut off": func(_ *routedCluster, m *resident) func() {
@@ -111,7 +111,6 @@ type routedCluster struct {
 	t        *testing.T
 	lan      *lan
 	balancer *machine
-	flags    []string
 	members  []*resident           // the leader comes first
 	control  *clusterclient.Client // no fault strikes its members or connections
 
@@ -126,28 +125,14 @@ func newRoutedCluster(t *testing.T, argv []string) *routedCluster {
 	c := &routedCluster{t: t, lan: newLAN(t)}
 	run(t, "ip", "address", "add", c.lan.subnet+"253/24", "dev", c.lan.name) // of the control client
 	c.balancer = c.lan.machine(4)
-	var initial []string
 	for i := 1; i <= 3; i++ {
-		m := &resident{name: fmt.Sprint("m", i), dir: filepath.Join(t.TempDir(), "data"), at: c.lan.machine(i), argv: argv}
-		c.members, initial = append(c.members, m), append(initial, m.name+"="+m.at.url())
+		m := newResident(i, c.lan.machine(i))
+		m.argv = argv
+		c.members = append(c.members, m)
 	}
-	c.flags = []string{"--initial-cluster=" + strings.Join(initial, ","), "--heartbeat-interval=100", "--election-timeout=1000"}
-	for _, m := range c.members {
-		c.start(m)
-	}
-	for _, m := range c.members {
-		m.ready(t, m.client)
-	}
-	wait.For(t, "a leader", func() bool {
-		i := slices.IndexFunc(c.members, func(m *resident) bool {
-			s, err := m.client.Status(t.Context(), m.at.address+":2379")
-			return err == nil && s.Leader == s.Header.MemberId
-		})
-		if i > 0 {
-			c.members[0], c.members[i] = c.members[i], c.members[0]
-		}
-		return i >= 0
-	})
+	bootstrapResidents(t, c.members, func(*resident) []string { return defaultTimeouts })
+	leader := harness.AwaitLeader(t, c.members, func(m *resident) bool { return harness.Leads(t.Context(), m.client, m.at.address+":2379") })
+	c.members = append([]*resident{leader}, harness.Others(c.members, leader)...)
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.lan.subnet + "253")}}
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
 		return from.DialContext(ctx, "tcp", address)
@@ -156,7 +141,9 @@ func newRoutedCluster(t *testing.T, argv []string) *routedCluster {
 	return c
 }
 
-func (c *routedCluster) start(m *resident) { m.start(m.at, m.at.url(), c.flags...) }
+func (c *routedCluster) start(m *resident) {
+	m.start(m.at, m.url, append([]string{harness.InitialCluster(c.members, (*resident).identity)}, defaultTimeouts...)...)
+}
 
 func (c *routedCluster) connect(cfg clusterclient.Config) *clusterclient.Client {
 	own, err := clusterclient.New(cfg)

@@ -39,8 +39,8 @@ func (s site) segments(t *testing.T) []string {
 
 func (p *process) wantFailure(t *testing.T, says string) {
 	t.Helper()
-	if code := p.code(t); code != 1 || !strings.Contains(p.output.String(), says) {
-		t.Errorf("exit code %d, want 1 and %q:\n%s", code, says, p.output)
+	if code := p.ExitCode(t); code != 1 || !strings.Contains(p.Log.String(), says) {
+		t.Errorf("exit code %d, want 1 and %q:\n%s", code, says, p.Log)
 	}
 }
 
@@ -108,7 +108,7 @@ func TestHeavyWrites_BoundTheLogAndTheWatchQueue(t *testing.T) {
 		}
 	}
 	must(t, p.Process.Kill())
-	p.code(t)
+	p.ExitCode(t)
 	s.start(t).ready(t, c)
 	wantWritten(t, c, all)
 }
@@ -155,7 +155,7 @@ func TestCluster_NoticesFailuresWithoutTimeouts(t *testing.T) {
 	first := c.leader()
 	all := writeRandom(t, first.client, nil, 20, 10)
 	killed := time.Now()
-	c.kill(first)
+	first.Kill()
 	next := c.others(first)
 	writeRandom(t, next[0].client, all, 1, 10)
 	if took := time.Since(killed); took >= 50*time.Second {
@@ -169,7 +169,7 @@ func TestCluster_NoticesFailuresWithoutTimeouts(t *testing.T) {
 	first.wantFailure(t, "the log ends before what this member has acknowledged")
 
 	// Without a quorum, only a limited number of writes wait.
-	next[1].pause(t)
+	next[1].Pause(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	kv := clientv3.NewKVFromKVClient(pb.NewKVClient(next[0].plainConn(t)), nil)

@@ -148,7 +148,7 @@ func TestScrub_RemovesASecretFromAllMembers(t *testing.T) {
 		t.Errorf("the value that was not deleted is %q", out)
 	}
 
-	spare.kill()
+	spare.Kill()
 	m1.fails(m1.client()+" --user root:secret scrub", "member spare: it does not respond")
 	wait.For(t, "the scrub in the audit log", func() bool {
 		text, _ := os.ReadFile(filepath.Join(m1.home, "kvorum", "m1", "audit.log"))
@@ -190,7 +190,7 @@ func TestScrub_SurvivesKills(t *testing.T) {
 			return err
 		}))
 
-		before, killed := strings.Count(victim.output.String(), began), make(chan struct{})
+		before, killed := strings.Count(victim.Log.String(), began), make(chan struct{})
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -203,9 +203,9 @@ func TestScrub_SurvivesKills(t *testing.T) {
 				}
 			}
 		}()
-		wait.For(t, "the scrub to begin", func() bool { return strings.Count(victim.output.String(), began) > before })
+		wait.For(t, "the scrub to begin", func() bool { return strings.Count(victim.Log.String(), began) > before })
 		time.Sleep(mathrand.N(50 * time.Millisecond)) // chooses the step; any is correct
-		c.kill(victim)
+		victim.Kill()
 		close(killed)
 		w.more()
 		if victim == witness {
@@ -223,13 +223,13 @@ func TestScrub_SurvivesKills(t *testing.T) {
 	w.check(c)
 
 	scrubWhenReady(t, scrub) // the log now contains no entry
-	c.kill(second)
+	second.Kill()
 	must(t, os.RemoveAll(filepath.Join(second.dir, "table")))
 	c.join(second)
 	c.wantRepaired(t, second, nil)
 	c.wantEqual()
 
-	c.kill(first)
+	first.Kill()
 	recovered := &cluster{t: t}
 	m := recovered.newMember()
 	run(t, kvorum, "recover", first.dir, "--data-dir", m.dir)

@@ -52,7 +52,7 @@ func newDiskCluster(t *testing.T, disks []int, flags ...string) *diskCluster {
 	t.Cleanup(func() {
 		for _, m := range c.members {
 			if t.Failed() {
-				t.Logf("%s has %d MiB free:\n%s", m.name, freeMiB(m), m.output)
+				t.Logf("%s has %d MiB free:\n%s", m.name, freeMiB(m), m.Log)
 			}
 		}
 	})
@@ -74,7 +74,7 @@ func (c *diskCluster) leaveFree(m *clusterMember, mib int64) {
 func (c *diskCluster) wantRunning() {
 	c.t.Helper()
 	for _, m := range c.members {
-		if !m.running() {
+		if !m.Running() {
 			c.t.Fatalf("%s has exited", m.name)
 		}
 	}
@@ -186,9 +186,9 @@ func TestSmallDisk_FilledMemberStartsAgain(t *testing.T) {
 	t.Parallel()
 	c := newDiskCluster(t, []int{160}, "--autopilot=false")
 	m := c.members[0]
-	for i := 0; m.running() && c.put(m.client, fmt.Sprintf("/%d/%d", i%4, i)) == nil; i++ {
+	for i := 0; m.Running() && c.put(m.client, fmt.Sprintf("/%d/%d", i%4, i)) == nil; i++ {
 	}
-	c.kill(m)
+	m.Kill()
 	c.start(m, "new")
 	m.ready(t, m.client)
 	c.deleteAndCompact(m, "/0/")
@@ -213,14 +213,14 @@ func TestSmallDisk_MinorityWaitsForSpace(t *testing.T) {
 	})
 
 	// It starts on the full disk. Given space, it catches up from the log, which the leader has kept for it.
-	c.kill(small)
+	small.Kill()
 	c.start(small, "new")
 	c.awaitLog(small, "out of disk space")
 	c.leaveFree(small, 120)
 	c.write(small, 1)
 
 	// It needs a snapshot after an absence, which fits only after keys were deleted.
-	c.kill(small)
+	small.Kill()
 	c.leaveFree(small, 30)
 	c.write(large, 40)
 	c.start(small, "new")
@@ -260,14 +260,14 @@ func TestSmallDisk_FollowerCatchesUpWithTwoCopies(t *testing.T) {
 				break
 			}
 		}
-		c.kill(m)
+		m.Kill()
 		interrupted := len(tablesOf(m)) > 1
 		c.start(m, "new")
 		m.ready(t, m.client)
 		return interrupted
 	})
 	c.wantEqual()
-	if _, err := os.Stat(filepath.Join(m.dir, "table.damaged")); !errors.Is(err, fs.ErrNotExist) || strings.Contains(m.output.String(), "repaired") {
+	if _, err := os.Stat(filepath.Join(m.dir, "table.damaged")); !errors.Is(err, fs.ErrNotExist) || strings.Contains(m.Log.String(), "repaired") {
 		t.Errorf("the member has needed a repair: %v", err)
 	}
 
@@ -276,7 +276,7 @@ func TestSmallDisk_FollowerCatchesUpWithTwoCopies(t *testing.T) {
 	must(t, os.Remove(only(t, filepath.Join(m.dir, "table", "marker.*"))))
 	c.leaveFree(m, 20)
 	c.start(m, "new")
-	if code := m.code(t); code != 1 || !strings.Contains(m.output.String(), "no room for a copy") || freeMiB(m) < 19 {
+	if code := m.ExitCode(t); code != 1 || !strings.Contains(m.Log.String(), "no room for a copy") || freeMiB(m) < 19 {
 		t.Fatalf("the repair exited with %d, and left %d MiB", code, freeMiB(m))
 	}
 	must(t, os.RemoveAll(filepath.Join(m.dir, "table")))

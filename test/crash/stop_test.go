@@ -25,8 +25,8 @@ func (c *cluster) stop(m *clusterMember) time.Duration {
 	if err := m.Process.Signal(syscall.SIGTERM); err != nil {
 		c.t.Fatal(err)
 	}
-	if code := m.code(c.t); code != 0 {
-		c.t.Errorf("%s ended with %d:\n%s", m.name, code, m.output)
+	if code := m.ExitCode(c.t); code != 0 {
+		c.t.Errorf("%s ended with %d:\n%s", m.name, code, m.Log)
 	}
 	return time.Since(began)
 }
@@ -34,7 +34,7 @@ func (c *cluster) stop(m *clusterMember) time.Duration {
 // hurried reports whether a member that has ended exceeded its time for
 // transferring leadership and finishing calls, which happens on a busy machine.
 func (m *clusterMember) hurried() bool {
-	text := m.output.String()
+	text := m.Log.String()
 	return strings.Contains(text, "could not transfer leadership") || strings.Contains(text, "calls in progress were canceled")
 }
 
@@ -134,7 +134,7 @@ func TestStop_FailsNoCalls(t *testing.T) {
 			lost.Lock()
 			defer lost.Unlock()
 			if len(lost.puts) > 0 && !hurried {
-				t.Errorf("%s cost %d calls: %q\n%s", m.name, len(lost.puts), lost.puts, m.output)
+				t.Errorf("%s cost %d calls: %q\n%s", m.name, len(lost.puts), lost.puts, m.Log)
 			}
 			lost.puts = nil
 			return !hurried

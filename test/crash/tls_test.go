@@ -103,7 +103,7 @@ func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
 		{"out of date", p.Issue("member", func(cert *x509.Certificate) { cert.NotAfter = time.Now().Add(-time.Minute) }), "certificate has expired"},
 		{"revoked", revoked, "is revoked"},
 	} {
-		c.kill(place)
+		place.Kill()
 		p.give(place, bad.pair)
 		c.start(place, "new")
 		c.awaitLog(other, "rejected connection on peer endpoint", bad.says)
@@ -113,7 +113,7 @@ func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
 			t.Errorf("%s: it leads", bad.name)
 		}
 	}
-	c.kill(place)
+	place.Kill()
 	p.give(place, good[place.name])
 
 	// Without any.
@@ -121,7 +121,7 @@ func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
 	c.start(place, "new")
 	c.awaitLog(place, "cannot connect to peer", "certificate required")
 	c.serveWithout(place)
-	c.kill(place)
+	place.Kill()
 	place.flags = append(p.flags(place), "--listen-peer-urls="+place.url, "--peer-cert-file=/nonexistent")
 	c.start(place, "new")
 	place.refused(t, "/nonexistent")
@@ -132,11 +132,11 @@ func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
 	place.ready(t, place.client)
 	p.give(place, p.Issue("member"))
 	p.revoke(good[place.name])
-	c.kill(other)
+	other.Kill()
 	c.start(other, "new") // all connections are new
 	other.ready(t, other.client)
 	third := c.others(place)[1]
-	c.kill(third)
+	third.Kill()
 	c.await("two to be a quorum", func() bool {
 		_, err := place.client.Put(t.Context(), "renewed", "yes")
 		return err == nil
@@ -162,7 +162,7 @@ func TestPeerTLS_RequiresAllowedName(t *testing.T) {
 	c.bootstrap(3)
 	c.put(1, 10)
 	place := c.others(c.leader())[0]
-	c.kill(place)
+	place.Kill()
 	p.give(place, p.Issue("any"))
 	c.start(place, "new")
 	c.awaitLog(c.others(place)[0], "rejected connection on peer endpoint", `valid for [\"localhost\"], none of which is allowed`)

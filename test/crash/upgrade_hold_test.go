@@ -38,14 +38,14 @@ func testUpgradeHold(t *testing.T, old string) {
 		c.flags = slices.Concat(flags, more)
 		for i, m := range c.members {
 			if i == 1 {
-				c.kill(m) // its log is replayed by another version than the one that wrote it
-			} else if err := m.Process.Signal(syscall.SIGTERM); err != nil || m.code(t) != 0 {
-				t.Fatalf("%s does not stop cleanly: %v\n%s", m.name, err, m.output)
+				m.Kill() // its log is replayed by another version than the one that wrote it
+			} else if err := m.Process.Signal(syscall.SIGTERM); err != nil || m.ExitCode(t) != 0 {
+				t.Fatalf("%s does not stop cleanly: %v\n%s", m.name, err, m.Log)
 			}
 			m.program = program
 			c.start(m, "new")
 			m.ready(t, m.client)
-			logs = append(logs, m.output)
+			logs = append(logs, m.Log)
 			for range 15 { // more than --snapshot-count
 				write(m)
 			}

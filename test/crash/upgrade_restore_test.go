@@ -61,7 +61,7 @@ func TestRollback_RestoresANewSnapshot(t *testing.T) {
 	}
 	upgraded.awaitLog(upgraded.members[0], fmt.Sprintf(`"raised the format of the state","format":%d`, state.Format))
 	snapshot := upgraded.saveSnapshot()
-	upgraded.kill(upgraded.members[0])
+	upgraded.members[0].Kill()
 
 	restore := func(t *testing.T, programs ...string) *cluster {
 		c := &cluster{t: t, flags: flags}
@@ -97,7 +97,7 @@ func TestRollback_RestoresANewSnapshot(t *testing.T) {
 		c.put(30, 10)
 		c.wantEqual()
 		// The earlier version would reject a table in a newer format.
-		c.kill(c.members[1])
+		c.members[1].Kill()
 		c.members[1].program = old
 		c.start(c.members[1], "new")
 		verify(c)

@@ -74,8 +74,8 @@ func testUpgrade(t *testing.T, old string) {
 		if err := m.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		if code := m.code(t); code != 0 {
-			t.Errorf("%s ended with %d:\n%s", m.name, code, m.output)
+		if code := m.ExitCode(t); code != 0 {
+			t.Errorf("%s ended with %d:\n%s", m.name, code, m.Log)
 		}
 	}
 	run := func(m *clusterMember, program string) {
@@ -99,7 +99,7 @@ func testUpgrade(t *testing.T, old string) {
 		t.Fatal(err)
 	}
 	finishRecipes := c.useQueueAndLock()
-	c.kill(c.members[1])
+	c.members[1].Kill()
 	run(c.members[1], kvorum)
 	replace(c.members[0], old)
 	replace(c.members[0], kvorum)
@@ -111,7 +111,7 @@ func testUpgrade(t *testing.T, old string) {
 		raised := fmt.Sprintf(`"raised the format of the state","format":%d`, state.Format)
 		c.await("the new format", func() bool {
 			for _, m := range c.members {
-				if strings.Contains(m.output.String(), raised) {
+				if strings.Contains(m.Log.String(), raised) {
 					return true
 				}
 			}
@@ -123,8 +123,8 @@ func testUpgrade(t *testing.T, old string) {
 		end(c.members[0])
 		c.members[0].program = old
 		c.start(c.members[0], "new")
-		if code := c.members[0].code(t); code != 1 || !strings.Contains(c.members[0].output.String(), newer) {
-			t.Errorf("the old server ended with %d:\n%s", code, c.members[0].output)
+		if code := c.members[0].ExitCode(t); code != 1 || !strings.Contains(c.members[0].Log.String(), newer) {
+			t.Errorf("the old server ended with %d:\n%s", code, c.members[0].Log)
 		}
 		c.members[0].program = kvorum
 		c.start(c.members[0], "new")
@@ -135,8 +135,8 @@ func testUpgrade(t *testing.T, old string) {
 		}
 		next.program = old
 		c.start(next, "existing")
-		c.await("the refusal of the snapshot", func() bool { return strings.Contains(next.output.String(), newer) })
-		c.kill(next)
+		c.await("the refusal of the snapshot", func() bool { return strings.Contains(next.Log.String(), newer) })
+		next.Kill()
 		next.program = kvorum
 		c.start(next, "existing")
 		next.ready(t, next.client)
@@ -144,7 +144,7 @@ func testUpgrade(t *testing.T, old string) {
 
 	// There is no collector, so members that trace log this.
 	c.await("a traced write", func() bool {
-		return slices.ContainsFunc(c.members, func(m *clusterMember) bool { return strings.Contains(m.output.String(), "spans are being dropped") })
+		return slices.ContainsFunc(c.members, func(m *clusterMember) bool { return strings.Contains(m.Log.String(), "spans are being dropped") })
 	})
 	finishRecipes()
 	stop()

@@ -29,11 +29,11 @@ func testUpgradeWitness(t *testing.T, old string) {
 		c.wantMembersGuarded("after the upgrade of " + m.name)
 	}
 
-	c.kill(witness)
+	witness.Kill()
 	witness.program = kvorum
 	c.joinWitness(witness, first)
 	c.awaitLog(witness, "ready to vote")
-	c.kill(second)
+	second.Kill()
 	if err := insist(t, func() error { _, err := first.client.Put(t.Context(), "a", "b"); return err }); err != nil {
 		t.Errorf("a write with the vote of the witness: %v", err)
 	}

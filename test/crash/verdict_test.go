@@ -163,7 +163,7 @@ func (s *verdictScene) sever(x, y *clusterMember) {
 
 func (s *verdictScene) lose(members ...*clusterMember) {
 	for _, m := range members {
-		s.kill(m)
+		m.Kill()
 	}
 	s.out = append(s.out, members...)
 }
@@ -179,7 +179,7 @@ var verdictFaults = []struct {
 	{"leader killed", []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
 	{"quorum killed", []string{"no-quorum"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead, s.b) }},
 	{"follower suspended", []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
-		s.b.pause(t)
+		s.b.Pause(t)
 		s.out = append(s.out, s.b)
 	}},
 	{"leader isolated", []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
@@ -204,7 +204,7 @@ var verdictFaults = []struct {
 		s.network.Set(network.Fault{MTU: 1400}, ways(s.members, s.members)...)
 	}},
 	{"older data directory", []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
-		s.kill(s.b)
+		s.b.Kill()
 		run(t, "cp", "-a", s.b.dir, s.b.dir+".old")
 		s.start(s.b, "new")
 		s.b.ready(t, s.b.client)
@@ -214,7 +214,7 @@ var verdictFaults = []struct {
 		run(t, "rm", "-r", s.b.dir)
 		run(t, "mv", s.b.dir+".old", s.b.dir)
 		s.start(s.b, "new")
-		s.b.code(t) // it notices that it has lost entries
+		s.b.ExitCode(t) // it notices that it has lost entries
 	}},
 	{"follower's disk hangs", []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
 		s.freeze(t, false)
@@ -223,20 +223,20 @@ var verdictFaults = []struct {
 		s.freeze(t, true)
 	}},
 	{"corrupt member", []string{"member-corrupt"}, "", func(t *testing.T, s *verdictScene) {
-		s.kill(s.b)
+		s.b.Kill()
 		forge(t, s.b)
 		s.start(s.b, "new")
 	}},
 	{"clone of a follower", []string{"healthy"}, "", func(t *testing.T, s *verdictScene) {
 		clone := *s.b
 		clone.site = newSite(t)
-		s.b.pause(t)
+		s.b.Pause(t)
 		run(t, "cp", "-a", s.b.dir, clone.dir)
 		if err := s.b.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
 		s.start(&clone, "new")
-		clone.code(t) // it finds the original running
+		clone.ExitCode(t) // it finds the original running
 	}},
 	{"witness", []string{"healthy"}, withWitness, func(*testing.T, *verdictScene) {}},
 	{"witness killed", []string{"member-down"}, withWitness, func(_ *testing.T, s *verdictScene) {

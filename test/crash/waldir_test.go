@@ -20,13 +20,13 @@ func TestWALDir_RecoverAndRestorePrintRemediesThatWork(t *testing.T) {
 	writeRandom(t, c, nil, 3, 1)
 	run(t, kvorum, "--endpoints="+s.url(), "backup", "now", backups)
 	must(t, p.Process.Signal(syscall.SIGTERM))
-	p.code(t)
+	p.ExitCode(t)
 	find := func(pattern string, p *process) string {
 		t.Helper()
-		p.code(t)
-		found := regexp.MustCompile(pattern).FindString(p.output.String())
+		p.ExitCode(t)
+		found := regexp.MustCompile(pattern).FindString(p.Log.String())
 		if found == "" {
-			t.Fatalf("no %q in:\n%s", pattern, p.output)
+			t.Fatalf("no %q in:\n%s", pattern, p.Log)
 		}
 		return found
 	}

@@ -132,13 +132,13 @@ func TestWithdrawal_AppliesEverywhere(t *testing.T) {
 	}
 	isKept := func(c credential) bool { return c.user == "kept" }
 	check("afterwards", isKept)
-	m1.kill()
+	m1.Kill()
 	m1.start("ready to ")
 	check("after a restart", isKept)
 
 	m1.admin("backup now " + backups)
-	m1.kill()
-	witness.kill()
+	m1.Kill()
+	witness.Kill()
 	out := m1.sh("kvorum restore " + backups + " --name m1")
 	m1.start("ready to ")
 	check("after a restore", func(c credential) bool { return isKept(c) && c.kind != "token" })
@@ -162,7 +162,7 @@ func TestWithdrawal_EndsStreamsOnAMemberThatWasBehind(t *testing.T) {
 	add()
 	m1.sh("kvorum cert client bob")
 	ended := openWatch(t, clientTLS(t, m1.file("ca.crt"), filepath.Join(m1.home, "bob")), m3.url(), "")
-	m3.pause(t)
+	m3.Pause(t)
 	m1.admin("get a") // another member leads, if that was m3
 	m1.admin("user delete bob")
 	add()
@@ -177,7 +177,7 @@ func TestWitness_RenewsItsCertificate(t *testing.T) {
 	dir := filepath.Dir(witness.file("ca.crt"))
 	age := func(days time.Duration) {
 		t.Helper()
-		witness.kill()
+		witness.Kill()
 		authority, err := certificate.ReadAuthority(m1.file("authority.pem"))
 		must(t, err)
 		own, err := certificate.OpenWitness(dir)
@@ -199,13 +199,13 @@ func TestWitness_RenewsItsCertificate(t *testing.T) {
 	}
 	age(31)
 	votes()
-	witness.kill()
+	witness.Kill()
 	votes() // with the new certificate
 
 	age(366)
 	witness.command, _, _ = strings.Cut(witness.command, "--join ")
 	witness.start("restart it with a new --join-token")
-	witness.kill()
+	witness.Kill()
 	witness.command += m1.joinFlags() // the cluster has no quorum without the witness
 	votes()
 }

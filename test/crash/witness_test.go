@@ -138,7 +138,7 @@ func TestWitness_AnyOneIsKilled(t *testing.T) {
 	}
 	for range testenv.ByTier(1, 4, testenv.CampaignSize(20, 100)) {
 		victim := slices.Concat(c.members, []*clusterMember{witness})[rng.IntN(3)]
-		w.measure(c.roleOf(victim)+" was killed", func() { c.kill(victim) })
+		w.measure(c.roleOf(victim)+" was killed", func() { victim.Kill() })
 		if victim == witness {
 			c.joinWitness(witness, c.members[0])
 			c.awaitLog(witness, "ready to vote")
@@ -161,10 +161,9 @@ func TestWitness_AnyOneIsCutOff(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	w := &steadyWrites{t: t, pauses: map[string][]time.Duration{}}
-	timeouts := []string{"--heartbeat-interval=100", "--election-timeout=1000"}
 	for i, at := range machines[:2] {
-		r := &resident{name: fmt.Sprintf("m%d", i+1), dir: filepath.Join(t.TempDir(), "data")}
-		flags := timeouts
+		r := newResident(i+1, at)
+		flags := defaultTimeouts
 		if i > 0 {
 			flags = append(flags, "--join="+machines[0].address+":2380")
 		}
@@ -207,7 +206,7 @@ func TestWitness_HandsOver(t *testing.T) {
 	c, witness := newWitnessCluster(t)
 	away := c.others(c.leader())[0]
 	stays := c.others(away)[0]
-	c.kill(away)
+	away.Kill()
 	const keys = 5000 // more than the witness has in memory
 	var writers sync.WaitGroup
 	for w := range 10 {
@@ -226,7 +225,7 @@ func TestWitness_HandsOver(t *testing.T) {
 	if own := ownMemory(t, witness.Process.Pid); own > 32<<20 {
 		t.Errorf("the witness has %d MiB of memory besides the program", own>>20)
 	}
-	c.kill(stays)
+	stays.Kill()
 	c.join(away)
 	away.ready(t, away.client)
 	r, err := away.client.Get(t.Context(), "k", clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -238,18 +237,18 @@ func TestWitness_HandsOver(t *testing.T) {
 	}
 
 	// The data of a witness are of no use for a member, and the reverse.
-	c.kill(witness)
+	witness.Kill()
 	wrong := start(t, kvorum, "server", "--data-dir="+witness.dir)
-	if code := wrong.code(t); code != 1 || !strings.Contains(wrong.output.String(), "belongs to a witness") {
-		t.Errorf("a server with the data of a witness ended with %d:\n%s", code, wrong.output)
+	if code := wrong.ExitCode(t); code != 1 || !strings.Contains(wrong.Log.String(), "belongs to a witness") {
+		t.Errorf("a server with the data of a witness ended with %d:\n%s", code, wrong.Log)
 	}
 	wrong = start(t, kvorum, "witness", "--data-dir="+stays.dir)
-	if code := wrong.code(t); code != 1 || !strings.Contains(wrong.output.String(), "data of an ordinary member") {
-		t.Errorf("a witness with the data of a member ended with %d:\n%s", code, wrong.output)
+	if code := wrong.ExitCode(t); code != 1 || !strings.Contains(wrong.Log.String(), "data of an ordinary member") {
+		t.Errorf("a witness with the data of a member ended with %d:\n%s", code, wrong.Log)
 	}
 	left := start(t, kvorum, "recover", stays.dir, witness.dir)
-	if code := left.code(t); code != 0 || !strings.Contains(left.output.String(), "it belongs to a witness") {
-		t.Errorf("recover ended with %d:\n%s", code, left.output)
+	if code := left.ExitCode(t); code != 0 || !strings.Contains(left.Log.String(), "it belongs to a witness") {
+		t.Errorf("recover ended with %d:\n%s", code, left.Log)
 	}
 }
 
@@ -278,8 +277,8 @@ func TestWitness_JoinsAndIsReplaced(t *testing.T) {
 	c.join(first, url(first))
 	first.ready(t, first.client)
 	printed := start(t, kvorum, "join-token", "--data-dir="+first.dir)
-	printed.code(t)
-	token := "--join-token=" + regexp.MustCompile(`kvj1_\S+`).FindString(printed.output.String())
+	printed.ExitCode(t)
+	token := "--join-token=" + regexp.MustCompile(`kvj1_\S+`).FindString(printed.Log.String())
 	c.join(second, url(second), "--join="+first.peer, token)
 	c.awaitLog(second, "ready to serve client requests")
 	vote := func(m *clusterMember) {
@@ -292,16 +291,16 @@ func TestWitness_JoinsAndIsReplaced(t *testing.T) {
 		t.Errorf("a client of etcd uses %v, %v", first.client.Endpoints(), err)
 	}
 	status := start(t, kvorum, "status", "--endpoints="+first.addr)
-	if status.code(t); !strings.Contains(status.output.String(), witness.name+"           witness") {
-		t.Errorf("the status does not name the witness:\n%s", status.output)
+	if status.ExitCode(t); !strings.Contains(status.Log.String(), witness.name+"           witness") {
+		t.Errorf("the status does not name the witness:\n%s", status.Log)
 	}
 	bundle := start(t, kvorum, "support-bundle", "--endpoints="+first.addr, "--profile=0", "--output="+filepath.Join(t.TempDir(), "bundle.tar.gz"))
-	if code := bundle.code(t); code != 0 || !strings.Contains(bundle.output.String(), witness.name+": is a witness") {
-		t.Errorf("support-bundle ended with %d:\n%s", code, bundle.output)
+	if code := bundle.ExitCode(t); code != 0 || !strings.Contains(bundle.Log.String(), witness.name+": is a witness") {
+		t.Errorf("support-bundle ended with %d:\n%s", code, bundle.Log)
 	}
 	vote(another)
-	if code := another.code(t); code != 1 || !strings.Contains(another.output.String(), "has a witness already") {
-		t.Errorf("a second witness ended with %d:\n%s", code, another.output)
+	if code := another.ExitCode(t); code != 1 || !strings.Contains(another.Log.String(), "has a witness already") {
+		t.Errorf("a second witness ended with %d:\n%s", code, another.Log)
 	}
 
 	remove := func(m *clusterMember, id uint64) {
@@ -313,8 +312,8 @@ func TestWitness_JoinsAndIsReplaced(t *testing.T) {
 			}
 			return err == nil
 		})
-		if code := m.code(t); code != 0 {
-			t.Errorf("%s was removed and ended with %d:\n%s", m.name, code, m.output)
+		if code := m.ExitCode(t); code != 0 {
+			t.Errorf("%s was removed and ended with %d:\n%s", m.name, code, m.Log)
 		}
 	}
 	remove(second, c.status(second).Header.MemberId)

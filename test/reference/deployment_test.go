@@ -4,7 +4,6 @@ package reference
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -206,14 +205,9 @@ func (d *deployment) install(from, to string) {
 
 // start starts a server, and waits until it serves.
 func (d *deployment) start(s *server) {
+	d.t.Helper()
 	d.launch(s)
-	d.root.retry("start "+s.name, func(context.Context) error {
-		d.root.mustRun(s.process)
-		if !strings.Contains(s.process.Log.String(), s.ready) {
-			return errors.New("it does not serve")
-		}
-		return nil
-	})
+	harness.AwaitLog(d.t, s.name, s.process, s.process.Log.String, s.ready)
 }
 
 // launch holds the mutex, so that the network can identify the first connection of the new process.

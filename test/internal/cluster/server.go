@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -103,18 +101,7 @@ func (s *Server) Log() string {
 // AwaitLog waits until the latest run has logged a line with all these words.
 func (s *Server) AwaitLog(words ...string) {
 	s.c.t.Helper()
-	wait.For(s.c.t, fmt.Sprintf("%s to log %q", s.Name, words), func() bool {
-		ended := !s.Running()
-		for line := range strings.Lines(s.run.log()) {
-			if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
-				return true
-			}
-		}
-		if ended {
-			s.c.t.Fatalf("%s has ended without logging %q:\n%s", s.Name, words, s.run.log())
-		}
-		return false
-	})
+	harness.AwaitLog(s.c.t, s.Name, s.run, s.run.log, words...)
 }
 
 // User returns an anonymous user who has this server as the only endpoint.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,6 +74,28 @@ func AwaitServing(p Process, timeout time.Duration, probe func(context.Context) 
 			return fmt.Errorf("%w; the last probe: %w", context.Cause(ctx), err)
 		}
 	}
+}
+
+// AwaitLog waits until a server has logged a line with all these words. It fails as soon as the server exits without that.
+func AwaitLog(t testing.TB, name string, p Process, log func() string, words ...string) {
+	t.Helper()
+	wait.For(t, fmt.Sprintf("%s to log %q", name, words), func() bool {
+		exited := false
+		select {
+		case <-p.Exited():
+			exited = true
+		default:
+		}
+		for line := range strings.Lines(log()) {
+			if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
+				return true
+			}
+		}
+		if exited {
+			t.Fatalf("%s has exited without logging %q:\n%s", name, words, log())
+		}
+		return false
+	})
 }
 
 // AwaitLeader waits until a server considers itself the leader, and returns it.

@@ -1,6 +1,6 @@
-// Package harness has what all clusters of tests share: a member's flags, the bootstrap, and the search for the leader.
+// Package harness has what all clusters of tests share: a member's flags, the bootstrap, and the waits for a server and a leader.
 //
-// Tests of features use package cluster, which builds on it. The suites that start servers in a way of their own use it directly.
+// Tests of features use package cluster, which builds on it. Suites that need control over the command line use it directly.
 // It neither builds nor links a server, so any test may import it.
 package harness
 
@@ -19,6 +19,12 @@ type Member struct {
 
 	// AdvertisedPeerURL is the URL that the other members call, such as that of a relay. Empty: the server's default.
 	AdvertisedPeerURL string
+}
+
+// OnHost returns the identity of a member that has a host of its own, such as a network namespace, and uses the default ports there.
+func OnHost(name, dataDir, host string) Member {
+	peerURL := "http://" + host + ":2380"
+	return Member{Name: name, DataDir: dataDir, ClientURL: "http://" + host + ":2379", PeerURL: peerURL, AdvertisedPeerURL: peerURL}
 }
 
 // Flags returns the flags of the member, followed by more. kvorum and etcd accept them, and of two values for one flag
