@@ -21,20 +21,22 @@ FULL     ?= busy waiting computing
 # Packages are built with the tested Go, so that a commit always yields the same bytes. Go downloads it unless it is installed.
 PACKAGE = GOTOOLCHAIN=go$(shell cat .go-version) $(GO) run -C tools ./release -out ../dist $(if $(PLATFORMS),-platforms $(PLATFORMS))
 
-# The race detector covers every package with tests, except these:
+# CI runs the race detector for the packages with the most concurrency.
+RACE_PACKAGES = $(addprefix ./internal/,transport/rpc connect/failover server/storage/watch $(addprefix server/consensus/,peer replica wal))
+
+# The campaign runs it for every package with tests, except these:
 #   - test, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
-#   - ctl, internal/cli/clientcmd/bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
+#   - clientcmd, its bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
 #   - archive takes over four minutes with it.
-#   - internal/testenv checks the signals that children inherit, and the C library reserves one of them.
+#   - testenv checks the signals that children inherit, and the C library reserves one of them.
 #   - The others have no concurrency.
-RACE_EXCLUDED = test/.*|examples|cmd/kvorum|internal/cli/clientcmd|internal/cli/clientcmd/bench|kvorumtest|internal/backup/.*|internal/testenv|internal/config|internal/protocol/.*|internal/feature/release/(plan|folder)
-RACE_PACKAGES = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
+RACE_EXCLUDED = test/.*|examples|cmd/kvorum|kvorumtest|internal/(cli/clientcmd(/bench)?|backup/.*|testenv|config|protocol/.*|feature/release/(plan|folder))
+RACE_ALL = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
 
-# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it. internal/server/storage/state/internal/table is slow, so it
-# starts first instead of running alone at the end.
-RACE = -race -tags process,invariants,pebblegozstd ./internal/server/storage/state/internal/table $(RACE_PACKAGES)
+# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
+RACE = -race -tags process,invariants,pebblegozstd $(RACE_PACKAGES)
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm crash hostile upgrade sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm
+.PHONY: build check vet vet-all tools-test test full campaign campaign-tests race race-all race-compile invariants fuzz h2spec proto console lint browser monitoring compat etcd-releases kubernetes helm crash hostile upgrade sim world mutants bench run cluster clients packages packages-test packages-reproduce release release-upload rename vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -43,14 +45,16 @@ build: ## the binary, with links named etcd, etcdctl and etcdutl
 check: vet tools-test ## required for every commit: format, vet, staticcheck, import rules
 	$(GO) test ./test/repository
 
-# For another system and processor, vet compiles all dependencies again, which takes half as long without optimization.
 vet: bin/staticcheck ## format, vet and staticcheck
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "run gofmt -w on:" $$unformatted; exit 1; }
 	$(GO) vet -tags process ./...
+	bin/staticcheck -tags process ./...
+
+# For another system and processor, vet compiles all dependencies again, which takes half as long without optimization.
+vet-all: ## vet with the other build tags, and for macOS
 	$(GO) vet ./...
 	$(GO) vet -tags process,invariants $$(git grep -l '^//go:build.*invariants' -- '*.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
 	GOOS=darwin GOARCH=arm64 $(GO) vet -tags process -gcflags='all=-N -l -dwarf=false' $$($(GO) list ./... | grep -v /test/)
-	bin/staticcheck -tags process ./...
 
 tools-test:
 	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./clients ./fulltier ./internal/... ./release ./rename
@@ -73,21 +77,25 @@ full-computing: NICE = nice -n 10
 full-%:
 	@arguments=$$($(GO) run -C tools ./fulltier .. $*) && KVORUM_TIER=full $(NICE) $(GO) test $$arguments
 
-campaign: campaign-tests ## all tests at their full length, which takes hours; the targets below run parts of it
-	$(MAKE) race SHORT=
+campaign: ## the checks that run nightly and before a release; needs root on Debian or Ubuntu. The targets below run parts of it
+	.ci/run campaign
 
-campaign-tests: ## the campaign tier of PACKAGES, without the race detector
-	$(CAMPAIGN) -p 1 $(PACKAGES)
+campaign-tests: ## the campaign tier of PACKAGES: make campaign-tests PACKAGES=./test/crash FLAGS=-exhaustive
+	$(CAMPAIGN) -vet=off -p 1 $(PACKAGES) $(FLAGS)
 
 # By default, each test binary would sleep for a second before it exits, so that its remaining goroutines can finish a report.
-race: ## the race detector; SHORT= adds the tests without concurrency, and uses full sizes
+race: ## the race detector for RACE_PACKAGES; SHORT= adds the tests without concurrency, and uses full sizes
 	CGO_ENABLED=1 GORACE="atexit_sleep_ms=100 $$GORACE" KVORUM_TIER=full $(GO) test $(SHORT) -vet=off -timeout 1h $(RACE)
+
+# Package table is slow, so it starts first instead of running alone at the end.
+race-all: RACE_PACKAGES = ./internal/server/storage/state/internal/table $(RACE_ALL)
+race-all: race ## the same for nearly all packages
 
 race-compile: ## fills the build cache for race
 	CGO_ENABLED=1 $(GO) list -export -test $(RACE) >/dev/null
 
 invariants: ## the consistency checks of the store and of Pebble's file system, for the tests that race omits or shortens
-	$(GO) test -vet=off -tags invariants ./internal/server/storage/state ./internal/server/storage/state/internal/mvcc ./internal/server/consensus/replica ./internal/server/consensus/wal ./internal/server/storage/watch
+	$(GO) test -vet=off -tags invariants $(addprefix ./internal/server/,storage/state storage/state/internal/mvcc storage/watch consensus/replica consensus/wal)
 
 fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such as 1000x. COVER selects the code whose coverage guides it
 	@mkdir -p bin; cache=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list -m); \
@@ -187,7 +195,7 @@ compat: ## tests with unmodified clients of several versions, and comparison wit
 	@/usr/bin/python3 -c 'import etcd3' 2>/dev/null || echo "not tested: python-etcd3: apt-get install python3-etcd3"
 	@/usr/bin/python3 -c 'import etcd3gw' 2>/dev/null || echo "not tested: python-etcd3gw: apt-get install python3-etcd3gw"
 	@command -v patroni >/dev/null || echo "not tested: Patroni: apt-get install patroni postgresql python3-idna"
-	$(CAMPAIGN) ./test/compat ./internal/cli/clientcmd
+	$(CAMPAIGN) ./test/compat ./internal/cli/clientcmd $(FLAGS)
 
 etcd-releases: ## the swap, imports and standbys with etcd 3.4 to 3.7, also after restores and upgrades; builds 3.5 and later
 	@command -v etcd >/dev/null || { echo "installing Debian's etcd-server, which is 3.4"; apt-get update -q && apt-get install -qy etcd-server; }
@@ -215,14 +223,14 @@ hostile: ## attacks on real servers, including long ones, with strict limits
 	$(CAMPAIGN) ./test/hostile -v
 
 sim: ## simulated clusters with injected faults, one per seed: make sim SEED=1 RUNS=2000
-	$(GO) test ./test/sim -count=1 -timeout 0 -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
+	$(GO) test -tags process ./test/sim -count=1 -timeout 0 -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 world: ## the whole product on virtual time, under bursts of faults: make world SEED=1 RUNS=100
 	@mkdir -p bin
 	$(CAMPAIGN) -artifacts -outputdir $(CURDIR)/bin ./test/world -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 mutants: ## deliberate bugs, which the general tests must find: make mutants MUTANTS=lease
-	$(CAMPAIGN) ./test/mutants -run '^TestMutants$$/($(MUTANTS))' -v
+	$(CAMPAIGN) ./test/mutants -run '^TestMutants$$/($(MUTANTS))' -exhaustive -v
 
 bench: ## comparison with etcd: make bench BENCH='-only put,get'
 	$(GO) run ./test/bench $(BENCH)

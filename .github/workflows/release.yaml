@@ -13,23 +13,26 @@ jobs:
   checks:
     uses: ./.github/workflows/ci.yaml
 
+  campaign:
+    uses: ./.github/workflows/campaign.yaml
+
   publish:
-    needs: checks
+    needs: [checks, campaign]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:
       contents: write # the release
       packages: write # the image
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # with the tags
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: .go-version
           cache: false # nothing from another run enters a release
-      - uses: actions/setup-java@v5 # for the client's jar
+      - uses: actions/setup-java@v6 # for the client's jar
         with:
           distribution: temurin
           java-version: "17"

@@ -30,7 +30,7 @@ func TestCampaign_HoldersNeverOverlap(t *testing.T) {
 	member := cluster.Start(t, cluster.Options{}).User()
 	rounds, ttl := 3, 5*time.Second
 	if testenv.InCampaign() {
-		rounds = 200
+		rounds = testenv.CampaignSize(60, 200)
 	}
 	var slowest atomic.Int64
 	var running sync.WaitGroup

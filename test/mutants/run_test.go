@@ -23,7 +23,7 @@ var seeds = flag.String("runs", "500", "within how many seeds the simulator must
 func TestMutants(t *testing.T) {
 	testenv.Campaign(t)
 	root := repository(t)
-	for _, m := range mutants {
+	for _, m := range testenv.Sample(t, 6, mutants) {
 		for _, s := range m.foundBy {
 			t.Run(m.name+"/"+s.dir, func(t *testing.T) {
 				o := overlay{}

@@ -23,7 +23,7 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 	t.Parallel()
 	jobs, kills := 600, 1
 	if testenv.InCampaign() {
-		jobs, kills = 100_000, 10
+		jobs, kills = testenv.CampaignSize(20_000, 100_000), 10
 	}
 	c := cluster.Start(t, cluster.Options{Members: 3})
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute+time.Duration(jobs)*10*time.Millisecond)

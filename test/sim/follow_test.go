@@ -692,15 +692,9 @@ func simulateFollower(t *testing.T, seed uint64) (f *follower, failure string) {
 	return f, failure
 }
 
-// followRunsDefault is less than for other tests, because a run has two clusters.
-const followRunsDefault = 20
-
 // TestFollowSeeds runs a cluster that follows another one for each seed.
 func TestFollowSeeds(t *testing.T) {
-	runs := *runsFlag
-	if runs == runsDefault {
-		runs = followRunsDefault
-	}
+	runs := followRuns
 	total := newSum()
 	began := time.Now()
 	for seed := *seedFlag; seed < *seedFlag+runs && total.violations < *failFlag; seed++ {

@@ -38,7 +38,7 @@ func runFewSeeds(t *testing.T, change func(*world), marks ...string) {
 	t.Helper()
 	s := runSomeSeeds(t, max(1, *runsFlag/12), change)
 	for _, name := range marks {
-		if s.marks[name] == 0 && *runsFlag >= runsDefault {
+		if s.marks[name] == 0 && *runsFlag >= enoughRuns {
 			t.Errorf("happened in no run: %s", name)
 		}
 	}

@@ -273,7 +273,7 @@ func TestLyingDisk_UnreadableCommitFile(t *testing.T) {
 
 func TestLyingDiskSeeds(t *testing.T) {
 	s := runSomeSeeds(t, max(1, *runsFlag/4), (*world).addLyingDisks)
-	if *runsFlag < runsDefault {
+	if *runsFlag < enoughRuns {
 		return
 	}
 	required := []string{
@@ -283,7 +283,7 @@ func TestLyingDiskSeeds(t *testing.T) {
 		"read error: engine repaired", "all engines damaged",
 		"backup of a damaged engine failed", "backup of a damaged engine is intact",
 	}
-	if s.seeds >= 5*runsDefault {
+	if s.seeds >= 5*enoughRuns {
 		required = append(required, "false sync: engine repaired", "damaged snapshot rejected", "damage found by watch")
 	}
 	for _, name := range required {

@@ -36,7 +36,7 @@ func TestFailureMatrix(t *testing.T) {
 		for affected := 1; affected <= 3; affected++ {
 			for _, extra := range []string{"replica", "witness"} {
 				t.Run(fmt.Sprintf("%s-%d-%s", kind, affected, extra), func(t *testing.T) {
-					for seed := range testenv.ByTier[uint64](1, 5, 50) {
+					for seed := range testenv.ByTier(1, 2, testenv.CampaignSize[uint64](10, 50)) {
 						runtime.GC()
 						cryptotest.SetGlobalRandom(t, *seedFlag+seed) // raft's election timeouts
 						c := newCell(t, *seedFlag+seed, extra == "witness")

@@ -19,16 +19,21 @@ import (
 
 var (
 	seedFlag = testenv.SeedFlag // the first seed; default 1
-	runsFlag = flag.Uint64("runs", testenv.ByTier[uint64](3, runsDefault, 2000), "number of seeds")
+	runsFlag = flag.Uint64("runs", 0, "number of seeds; default: depends on the tier")
 	failFlag = flag.Int("failures", 5, "how many seeds may fail before the test stops")
 )
 
-// runsDefault is the number of seeds in the full tier. Among that many, each kind of fault must occur.
-const runsDefault = 100
+// enoughRuns is the number of seeds among which each kind of fault must occur.
+const enoughRuns = 100
+
+// followRuns is the number of seeds for a test with two clusters.
+var followRuns uint64
 
 func TestMain(m *testing.M) {
 	flag.Parse()
 	*seedFlag = cmp.Or(*seedFlag, 1)
+	followRuns = cmp.Or(*runsFlag, testenv.ByTier(3, 5, testenv.CampaignSize[uint64](40, 2000)))
+	*runsFlag = cmp.Or(*runsFlag, testenv.ByTier(3, 20, testenv.CampaignSize[uint64](2*enoughRuns, 2000)))
 	// A run produces much garbage and keeps little, so the collector runs between
 	// runs, and during a run only beyond the memory limit: on a single processor
 	// it would compete with a goroutine that never blocks.
@@ -265,7 +270,7 @@ func runSomeSeeds(t *testing.T, runs uint64, change func(*world)) *sum {
 // TestSeeds runs one cluster with faults for each seed.
 func TestSeeds(t *testing.T) {
 	s := runSeeds(t, func(*world) {})
-	if s.seeds >= runsDefault {
+	if s.seeds >= enoughRuns {
 		for _, name := range requiredMarks {
 			if s.marks[name] == 0 {
 				t.Errorf("happened in no run: %s", name)

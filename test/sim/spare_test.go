@@ -159,7 +159,7 @@ func TestAutopilotSeeds(t *testing.T) {
 		w.think = max(w.think, 100*time.Millisecond)
 		w.clients, w.watchClients = w.clients[:1], nil
 	})
-	if s.seeds >= runsDefault {
+	if s.seeds >= enoughRuns {
 		for _, name := range []string{"autopilot removes a lost member", "autopilot removes a member that may return", "autopilot promotes a spare"} {
 			if s.marks[name] == 0 {
 				t.Errorf("happened in no run: %s", name)

@@ -154,7 +154,7 @@ func TestWitnessSeeds(t *testing.T) {
 		w.bootstrapWithWitness()
 		w.traffic, w.between = 25*time.Second, min(w.between, 2*time.Second)
 	})
-	if s.seeds >= runsDefault {
+	if s.seeds >= enoughRuns {
 		for _, name := range []string{"witness leads", "witness hands over", "witness leads a member that is far behind", "witness removed", "witness added"} {
 			if s.marks[name] == 0 {
 				t.Errorf("happened in no run: %s", name)

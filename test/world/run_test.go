@@ -47,7 +47,7 @@ func seeds(t *testing.T) (next func() (uint64, bool)) {
 	fixed, limit := testenv.ByTier(quickSeeds, fullSeeds, nil), testenv.Duration(0, 0, 0)
 	runs, first := uint64(len(fixed)), uint64(0)
 	if !usesFixedSeeds() {
-		fixed, first, runs = nil, testenv.Seed(t), testenv.ByTier[uint64](1, 1, 1000)
+		fixed, first, runs = nil, testenv.Seed(t), testenv.ByTier(1, 1, testenv.CampaignSize[uint64](100, 1000))
 		if limit > 0 {
 			runs = math.MaxUint64
 		}

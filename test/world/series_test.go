@@ -74,7 +74,7 @@ func TestRollouts(t *testing.T) {
 		}
 	})
 	first := testenv.Seed(t)
-	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 1, 100))) {
+	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 1, testenv.CampaignSize(2, 100)))) {
 		s := schedule{Seed: first + i, Setup: []string{withFleet}}
 		s.Steps = []step{{Action: seriesAction, Target: fmt.Sprint(testenv.ByTier(2, 2, 15))}}
 		for bit, option := range []string{withPasswords, withDistance} {

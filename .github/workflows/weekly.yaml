@@ -1,4 +1,4 @@
-name: Campaigns
+name: Weekly
 
 on:
   schedule:
@@ -9,40 +9,39 @@ permissions:
   contents: read
 
 jobs:
-  campaign:
+  long-runs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
-        # The steps of .ci/run install the programs that the campaigns share with them. Together, the commands cover
-        # "make campaign", which would exceed the time limit of one job.
+        # What the nightly campaign omits or samples. The steps of .ci/run install the programs that they share with these commands.
         command:
           - make vm
-          - .ci/run full && make compat
+          - .ci/run programs && make compat FLAGS=-exhaustive
           - .ci/run helm && make kubernetes
-          - .ci/run full && make campaign-tests PACKAGES=./test/crash
-          - .ci/run full && make campaign-tests PACKAGES=./test/reference
-          - .ci/run full && make campaign-tests PACKAGES="$(go list -tags process ./... | grep -vE '/test/(vm|compat|crash|reference|mutants|world)$' | xargs)"
+          - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES=./test/crash
+          - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES=./test/reference
+          - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES='./test/hostile ./test/locks ./test/queues ./test/sim'
           - .ci/run events
-          - .ci/run fuzz
+          - FUZZTIME=100000x .ci/run fuzz
           - make packages-reproduce
           - make mutants
-          - make world SEED=0 RUNS=1000
-          - make race SHORT=
+          - make campaign-tests FLAGS=-exhaustive PACKAGES=./test/world
+          - make race-all SHORT=
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the tests build earlier releases
+          fetch-depth: 0 # the tests build the last release
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: .go-version
-          cache: false # the campaigns run as root, with another cache
+          cache: false # the tests run as root, with another cache
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - name: Run the campaign
+      - name: Run the command
         env:
           COMMAND: ${{ matrix.command }}
         run: |
@@ -54,11 +53,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the tests build earlier releases
+          fetch-depth: 0 # the tests build the last release
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: stable
           cache: false # the tests run as root, with another cache
