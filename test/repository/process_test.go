@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// processTag is the build tag of the tests that build or run kvorum's program.
+// processTag is the build tag of the tests that build or run kvorum's program, and of the two simulations.
 const processTag = "process"
 
 // The smoke test of the README's quick start is the only such test without the tag. It gets its server from smokeHelpers.

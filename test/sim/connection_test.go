@@ -1,3 +1,5 @@
+//go:build process
+
 package sim
 
 // connections are those between the members. As in package peer, a member sends only on connections of

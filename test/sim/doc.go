@@ -36,6 +36,6 @@
 // the last fault, the cluster must converge and answer again within a limited
 // time.
 //
-//	go test ./test/sim -seed 7 -runs 1 -v    repeat a run
+//	go test -tags process ./test/sim -seed 7 -runs 1 -v    repeat a run
 //	make sim SEED=1 RUNS=10000               run more seeds
 package sim

@@ -1,3 +1,5 @@
+//go:build process
+
 package sim
 
 import (
@@ -692,6 +694,9 @@ func simulateFollower(t *testing.T, seed uint64) (f *follower, failure string) {
 	return f, failure
 }
 
+// enoughFollowRuns is the number of seeds among which each event of a following cluster must occur.
+const enoughFollowRuns = 20
+
 // TestFollowSeeds runs a cluster that follows another one for each seed.
 func TestFollowSeeds(t *testing.T) {
 	runs := followRuns
@@ -702,13 +707,13 @@ func TestFollowSeeds(t *testing.T) {
 		total.add(f.w)
 		if failure != "" {
 			total.violations++
-			t.Errorf("seed %d, after %v: %s\n\nthe source: %v\n%v\nthe following cluster: %v\n%v\nto repeat: go test ./test/sim -run %s -seed %d -runs 1 -v",
+			t.Errorf("seed %d, after %v: %s\n\nthe source: %v\n%v\nthe following cluster: %v\n%v\nto repeat: go test -tags process ./test/sim -run %s -seed %d -runs 1 -v",
 				seed, f.w.now, failure, f.source.setup, &f.source.trace, f.w.setup, &f.w.trace, t.Name(), seed)
 		}
 	}
 	total.took = time.Since(began)
 	t.Log(total)
-	if total.seeds >= followRunsDefault {
+	if total.seeds >= enoughFollowRuns {
 		for _, name := range []string{"compared", "followed changes were compacted", "promoted", "watch of the source continued at another member"} {
 			if total.marks[name] == 0 {
 				t.Errorf("happened in no run: %s", name)

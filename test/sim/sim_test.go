@@ -1,3 +1,5 @@
+//go:build process
+
 package sim
 
 import (
@@ -108,7 +110,7 @@ func (w *world) release() {
 // report prints the failure, the setup and the end of the trace.
 func (r result) report(t *testing.T, seed uint64) {
 	t.Helper()
-	t.Errorf("seed %d, after %v: %s\n\n%v\n%v\nto repeat: go test ./test/sim -run %s -seed %d -runs 1 -v",
+	t.Errorf("seed %d, after %v: %s\n\n%v\n%v\nto repeat: go test -tags process ./test/sim -run %s -seed %d -runs 1 -v",
 		seed, r.world.now, r.failure, r.setup, &r.world.trace, t.Name(), seed)
 }
 

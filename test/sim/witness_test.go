@@ -1,3 +1,5 @@
+//go:build process
+
 package sim
 
 import (

@@ -46,10 +46,10 @@
 // need several attempts. "make world" therefore keeps the log of each failed run in bin/_artifacts.
 // Package sim replays consensus and storage exactly.
 //
-//	make world SEED=17 RUNS=1                                          one seed
-//	KVORUM_TIER=full go test ./test/world -run TestSaved/NAME -v -log  a saved schedule, with the logs of all processes
-//	KVORUM_TIER=full go test ./test/world -run TestSeeds -actions A,B  only these actions
-//	KVORUM_TIER=campaign go test ./test/world -run TestRollouts -v     counts of promoted and contained releases
+//	make world SEED=17 RUNS=1                                                        one seed
+//	KVORUM_TIER=full go test -tags process ./test/world -run TestSaved/NAME -v -log  a saved schedule, with the logs of all processes
+//	KVORUM_TIER=full go test -tags process ./test/world -run TestSeeds -actions A,B  only these actions
+//	KVORUM_TIER=campaign go test -tags process ./test/world -run TestRollouts -v     counts of promoted and contained releases
 //
 // With -duration, TestSeeds starts runs until that time has passed. With -v, it reports the steps that took effect, the
 // operations that were checked, the attempts of jobs, how often each limit was exceeded, and how often each exemption applied.
