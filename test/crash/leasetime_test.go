@@ -11,7 +11,7 @@ import (
 
 // The only member stays leader while it is suspended, so no election restarts the timers.
 func TestLease_SurvivesASuspendedServer(t *testing.T) {
-	testenv.Campaign(t)
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 1, []string{"--logger=zap"})
 	const ttl = 5
