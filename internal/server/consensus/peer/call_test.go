@@ -11,7 +11,7 @@ import (
 
 func TestCall_DoesNotReadBodyAfterReturning(t *testing.T) {
 	body := make([]byte, 32<<20) // large, so that the call is canceled while the sender copies it
-	n := start(t, 1, func(o *Options) { o.MessageBytes = 2 * len(body) })
+	n := kernel(t).start(1, func(o *Options) { o.MessageBytes = 2 * len(body) })
 
 	// The test acts as the sender's goroutine, which is why the member is not run.
 	m := newMember(n.p, 2)

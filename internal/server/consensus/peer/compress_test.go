@@ -17,63 +17,67 @@ import (
 )
 
 func TestSnapshot_IsCompressedAndContinues(t *testing.T) {
-	const size, cuts = 8<<20 + 17, 3
-	data := pattern(size)
-	for at := 1 << 20; at+4096 <= size; at += 4096 { // the first chunks remain incompressible
-		clear(data[at : at+3072])
-	}
-	a, b := start(t, 1, func(o *Options) {
-		o.WriteSnapshot = func(_ context.Context, _ uint64, w io.Writer) (*pb.SnapshotMetadata, error) {
-			_, err := w.Write(data)
-			return metadata(70), err
+	virtual(t, func(t *testing.T, w network) {
+		const size, cuts = 8<<20 + 17, 3
+		data := pattern(size)
+		for at := 1 << 20; at+4096 <= size; at += 4096 { // the first chunks remain incompressible
+			clear(data[at : at+3072])
 		}
-	}), start(t, 2)
-	x := behind(t, a, b)
-	connected(t, a, b)
-	left := x.cutSnapshots(b, cuts, 600<<10)
-	sendUntilTaken(a, b)
-	b.next()
-	got, err := os.ReadFile(<-b.files)
-	must(t, err)
-	if !bytes.Equal(got, data) || left() > 0 {
-		t.Errorf("the data differs, or %d connections were not cut", left())
-	}
-	if received := b.p.metrics.receivedBytes.With("1").Value(); received > size/2 {
-		t.Errorf("the member received %d bytes for a snapshot of %d", received, size)
-	}
-}
-
-func TestSnapshot_HasFilesOnlyIfAccepted(t *testing.T) {
-	const part = 2<<20 + 17
-	data := bytes.Repeat([]byte("abc"), part)
-	for _, accepted := range []bool{false, true} {
-		a, b := start(t, 1, func(o *Options) {
+		a, b := w.start(1, func(o *Options) {
 			o.WriteSnapshot = func(_ context.Context, _ uint64, w io.Writer) (*pb.SnapshotMetadata, error) {
-				for i, to := range []io.Writer{w, cmp.Or(w.(staging.Transfer).Files(), w), w} {
-					if _, err := to.Write(data[i*part:][:part]); err != nil {
-						return nil, err
-					}
-				}
-				return metadata(70), nil
+				_, err := w.Write(data)
+				return metadata(70), err
 			}
-		}), start(t, 2)
-		b.p.mu.Lock()
-		b.p.acceptsFiles = accepted
-		b.p.mu.Unlock()
+		}), w.start(2)
 		x := behind(t, a, b)
 		connected(t, a, b)
-		left := x.cutSnapshots(b, 1, 600<<10) // only uncompressed data is that long
+		left := x.cutSnapshots(cuts, 600<<10)
 		sendUntilTaken(a, b)
 		b.next()
 		got, err := os.ReadFile(<-b.files)
 		must(t, err)
-		if wasCut := left() == 0; !bytes.Equal(got, data) || accepted && !wasCut {
-			t.Errorf("files accepted: %t: the data differs, or the connection was not cut", accepted)
+		if !bytes.Equal(got, data) || left() > 0 {
+			t.Errorf("the data differs, or %d connections were not cut", left())
 		}
-		if received := b.p.metrics.receivedBytes.With("1").Value(); (received > part/2) != accepted {
-			t.Errorf("files accepted: %t: the member received %d bytes", accepted, received)
+		if received := b.p.metrics.receivedBytes.With("1").Value(); received > size/2 {
+			t.Errorf("the member received %d bytes for a snapshot of %d", received, size)
 		}
-	}
+	})
+}
+
+func TestSnapshot_HasFilesOnlyIfAccepted(t *testing.T) {
+	virtual(t, func(t *testing.T, w network) {
+		const part = 2<<20 + 17
+		data := bytes.Repeat([]byte("abc"), part)
+		for _, accepted := range []bool{false, true} {
+			a, b := w.start(1, func(o *Options) {
+				o.WriteSnapshot = func(_ context.Context, _ uint64, w io.Writer) (*pb.SnapshotMetadata, error) {
+					for i, to := range []io.Writer{w, cmp.Or(w.(staging.Transfer).Files(), w), w} {
+						if _, err := to.Write(data[i*part:][:part]); err != nil {
+							return nil, err
+						}
+					}
+					return metadata(70), nil
+				}
+			}), w.start(2)
+			b.p.mu.Lock()
+			b.p.acceptsFiles = accepted
+			b.p.mu.Unlock()
+			x := behind(t, a, b)
+			connected(t, a, b)
+			left := x.cutSnapshots(1, 600<<10) // only uncompressed data is that long
+			sendUntilTaken(a, b)
+			b.next()
+			got, err := os.ReadFile(<-b.files)
+			must(t, err)
+			if wasCut := left() == 0; !bytes.Equal(got, data) || accepted && !wasCut {
+				t.Errorf("files accepted: %t: the data differs, or the connection was not cut", accepted)
+			}
+			if received := b.p.metrics.receivedBytes.With("1").Value(); (received > part/2) != accepted {
+				t.Errorf("files accepted: %t: the member received %d bytes", accepted, received)
+			}
+		}
+	})
 }
 
 func TestDecompressor_RejectsOversizedChunks(t *testing.T) {

@@ -34,7 +34,7 @@ const timeout = time.Minute
 
 // node is a member in a test.
 type node struct {
-	t        *testing.T
+	network
 	p        *Peers
 	url      string
 	dir      string
@@ -74,16 +74,11 @@ func options() Options {
 	}
 }
 
-func start(t *testing.T, id uint64, change ...func(*Options)) *node {
-	t.Helper()
-	return kernel(t).start(id, change...)
-}
-
 func (w network) startOn(l net.Listener, id uint64, change ...func(*Options)) *node {
 	t := w.t
 	t.Helper()
 	n := &node{
-		t: t, url: "http://" + l.Addr().String(), dir: t.TempDir(), log: &lines{},
+		network: w, url: "http://" + l.Addr().String(), dir: t.TempDir(), log: &lines{},
 		messages: make(chan *pb.Message, 1<<14), files: make(chan string, 100),
 		sent: make(chan bool, 100), lost: make(chan uint64, 100), removed: make(chan struct{}, 1),
 	}
@@ -215,148 +210,147 @@ func (n *node) next() *pb.Message {
 }
 
 func TestMessages_ArriveInOrder(t *testing.T) {
-	a, b := start(t, 1), start(t, 2)
-	meet(a, b)
-	connected(t, a, b)
-	const count = 3000
-	go func() {
-		for i := range uint64(count) {
-			a.p.Send([]*pb.Message{message(pb.MsgApp, a, b, i, bytes.Repeat([]byte{byte(i)}, int(i%500)))})
-			if i%2 == 0 {
-				a.p.Send([]*pb.Message{message(pb.MsgHeartbeat, a, b, i, nil)})
+	onEachNetwork(t, func(t *testing.T, w network) {
+		a, b := w.start(1), w.start(2)
+		meet(a, b)
+		connected(t, a, b)
+		const count = 3000
+		go func() {
+			for i := range uint64(count) {
+				a.p.Send([]*pb.Message{message(pb.MsgApp, a, b, i, bytes.Repeat([]byte{byte(i)}, int(i%500)))})
+				if i%2 == 0 {
+					a.p.Send([]*pb.Message{message(pb.MsgHeartbeat, a, b, i, nil)})
+				}
+			}
+		}()
+		next := map[pb.MessageType]uint64{}
+		for range count + count/2 {
+			m := b.next()
+			if m.GetIndex() != next[m.GetType()] {
+				t.Fatalf("%s %d arrives, want %d", m.GetType(), m.GetIndex(), next[m.GetType()])
+			}
+			next[m.GetType()]++
+			if m.GetType() == pb.MsgHeartbeat {
+				next[m.GetType()]++
+			} else if want := bytes.Repeat([]byte{byte(m.GetIndex())}, int(m.GetIndex()%500)); !bytes.Equal(m.Entries[0].Data, want) {
+				t.Fatalf("entry %d is %x", m.GetIndex(), m.Entries[0].Data)
 			}
 		}
-	}()
-	next := map[pb.MessageType]uint64{}
-	for range count + count/2 {
-		m := b.next()
-		if m.GetIndex() != next[m.GetType()] {
-			t.Fatalf("%s %d arrives, want %d", m.GetType(), m.GetIndex(), next[m.GetType()])
+		wait.For(t, "a round trip is known", func() bool { return a.p.Status()[0].RoundTrip > 0 })
+		s := a.p.Status()[0]
+		if s.ID != 2 || s.Version != "3.7.3" || s.Active.IsZero() || s.Err != nil || s.ClockAhead.Abs() > s.RoundTrip {
+			t.Errorf("status: %+v", s)
 		}
-		next[m.GetType()]++
-		if m.GetType() == pb.MsgHeartbeat {
-			next[m.GetType()]++
-		} else if want := bytes.Repeat([]byte{byte(m.GetIndex())}, int(m.GetIndex()%500)); !bytes.Equal(m.Entries[0].Data, want) {
-			t.Fatalf("entry %d is %x", m.GetIndex(), m.Entries[0].Data)
-		}
-	}
-	wait.For(t, "a round trip is known", func() bool { return a.p.Status()[0].RoundTrip > 0 })
-	s := a.p.Status()[0]
-	if s.ID != 2 || s.Version != "3.7.3" || s.Active.IsZero() || s.Err != nil || s.ClockAhead.Abs() > s.RoundTrip {
-		t.Errorf("status: %+v", s)
-	}
+	})
 }
 
 func TestCalls(t *testing.T) {
-	a, b := start(t, 1, func(o *Options) { o.CallsMax = 4 }), start(t, 2)
-	entered, release := make(chan struct{}, 10), make(chan struct{})
-	left := make(chan time.Duration, 10) // until the deadline of a call
-	a.p.Handle("echo", func(_ context.Context, from uint64, body []byte) ([]byte, error) {
-		return fmt.Appendf(nil, "%d: %s", from, body), nil
-	})
-	a.p.Handle("refuse", func(context.Context, uint64, []byte) ([]byte, error) {
-		return nil, fmt.Errorf("wrapped: %w", fault.LeaseNotFound)
-	})
-	a.p.Handle("newer", func(context.Context, uint64, []byte) ([]byte, error) {
-		return nil, &fault.Fault{Code: fault.NotFound, Text: "of tomorrow"}
-	})
-	a.p.Handle("fail", func(context.Context, uint64, []byte) ([]byte, error) { return nil, errors.New("disk on fire") })
-	a.p.Handle("deadline", func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
-		end, _ := ctx.Deadline()
-		left <- time.Until(end)
-		<-ctx.Done()
-		return nil, ctx.Err()
-	})
-	a.p.Handle("wait", func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
-		entered <- struct{}{}
-		select {
-		case <-release:
-			return nil, nil
-		case <-ctx.Done():
-			entered <- struct{}{}
+	virtual(t, func(t *testing.T, w network) {
+		a, b := w.start(1, func(o *Options) { o.CallsMax = 4 }), w.start(2)
+		entered, release := make(chan struct{}, 10), make(chan struct{})
+		left := make(chan time.Duration, 10) // until the deadline of a call
+		a.p.Handle("echo", func(_ context.Context, from uint64, body []byte) ([]byte, error) {
+			return fmt.Appendf(nil, "%d: %s", from, body), nil
+		})
+		a.p.Handle("refuse", func(context.Context, uint64, []byte) ([]byte, error) {
+			return nil, fmt.Errorf("wrapped: %w", fault.LeaseNotFound)
+		})
+		a.p.Handle("newer", func(context.Context, uint64, []byte) ([]byte, error) {
+			return nil, &fault.Fault{Code: fault.NotFound, Text: "of tomorrow"}
+		})
+		a.p.Handle("fail", func(context.Context, uint64, []byte) ([]byte, error) { return nil, errors.New("disk on fire") })
+		a.p.Handle("deadline", func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+			end, _ := ctx.Deadline()
+			left <- time.Until(end)
+			<-ctx.Done()
 			return nil, ctx.Err()
+		})
+		a.p.Handle("wait", func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+			entered <- struct{}{}
+			select {
+			case <-release:
+				return nil, nil
+			case <-ctx.Done():
+				entered <- struct{}{}
+				return nil, ctx.Err()
+			}
+		})
+		meet(a, b)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		defer cancel()
+
+		got, err := b.p.Call(ctx, 1, "echo", []byte("hi"))
+		if err != nil || string(got) != "2: hi" {
+			t.Errorf("echo: %q, %v", got, err)
 		}
-	})
-	meet(a, b)
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+		if _, err = b.p.Call(ctx, 1, "refuse", nil); err != fault.LeaseNotFound {
+			t.Errorf("a refusal: %v", err)
+		}
+		if _, err = b.p.Call(ctx, 1, "newer", nil); fault.Of(err) == nil || fault.Of(err).Code != fault.NotFound || err.Error() != "of tomorrow" {
+			t.Errorf("a refusal of tomorrow: %v", err)
+		}
+		if _, err = b.p.Call(ctx, 1, "fail", nil); err == nil || fault.Of(err) != nil || errors.Is(err, errUnreachable) {
+			t.Errorf("a failure: %v", err)
+		}
+		if _, err = b.p.Call(ctx, 1, "nonsense", nil); !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("an unknown method: %v", err)
+		}
+		if _, err = b.p.Call(ctx, 9, "echo", nil); !errors.Is(err, errUnreachable) {
+			t.Errorf("a call to an unknown member: %v", err)
+		}
 
-	got, err := b.p.Call(ctx, 1, "echo", []byte("hi"))
-	if err != nil || string(got) != "2: hi" {
-		t.Errorf("echo: %q, %v", got, err)
-	}
-	if _, err = b.p.Call(ctx, 1, "refuse", nil); err != fault.LeaseNotFound {
-		t.Errorf("a refusal: %v", err)
-	}
-	if _, err = b.p.Call(ctx, 1, "newer", nil); fault.Of(err) == nil || fault.Of(err).Code != fault.NotFound || err.Error() != "of tomorrow" {
-		t.Errorf("a refusal of tomorrow: %v", err)
-	}
-	if _, err = b.p.Call(ctx, 1, "fail", nil); err == nil || fault.Of(err) != nil || errors.Is(err, errUnreachable) {
-		t.Errorf("a failure: %v", err)
-	}
-	if _, err = b.p.Call(ctx, 1, "nonsense", nil); !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("an unknown method: %v", err)
-	}
-	if _, err = b.p.Call(ctx, 9, "echo", nil); !errors.Is(err, errUnreachable) {
-		t.Errorf("a call to an unknown member: %v", err)
-	}
-
-	// The handler's context ends with the caller's, by deadline and by
-	// cancellation.
-	for limit, arrived := 50*time.Millisecond, false; !arrived; limit *= 2 {
+		// The handler's context ends with the caller's, by deadline and by
+		// cancellation.
+		const limit = 50 * time.Millisecond
 		short, cancelShort := context.WithTimeout(ctx, limit)
+		defer cancelShort()
 		if _, err = b.p.Call(short, 1, "deadline", nil); err == nil {
 			t.Error("a call outlives its deadline")
 		}
-		cancelShort()
-		select {
-		case rest := <-left:
-			if arrived = true; rest > limit {
-				t.Errorf("a call that ends in %v may take %v", limit, rest)
-			}
-		default: // it ended on its way
+		if rest := <-left; rest > limit {
+			t.Errorf("a call that ends in %v may take %v", limit, rest)
 		}
-	}
-	quit, cancelQuit := context.WithCancel(context.Background()) // without a deadline
-	go func() { <-entered; cancelQuit() }()
-	if _, err = b.p.Call(quit, 1, "wait", nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("a canceled call: %v", err)
-	}
-	select {
-	case <-entered:
-	case <-ctx.Done():
-		t.Fatal("the handler of a canceled call continues")
-	}
+		quit, cancelQuit := context.WithCancel(context.Background()) // without a deadline
+		go func() { <-entered; cancelQuit() }()
+		if _, err = b.p.Call(quit, 1, "wait", nil); !errors.Is(err, context.Canceled) {
+			t.Errorf("a canceled call: %v", err)
+		}
+		select {
+		case <-entered:
+		case <-ctx.Done():
+			t.Fatal("the handler of a canceled call continues")
+		}
 
-	// CallsMax is 4.
-	errs := make(chan error, 10)
-	for range 4 {
-		go func() { _, err := b.p.Call(ctx, 1, "wait", nil); errs <- err }()
-		<-entered
-	}
-	if _, err = b.p.Call(ctx, 1, "wait", nil); err != fault.TooManyRequests {
-		t.Errorf("the fifth: %v", err)
-	}
-	close(release)
-	for range 4 {
-		must(t, <-errs)
-	}
+		// CallsMax is 4.
+		errs := make(chan error, 10)
+		for range 4 {
+			go func() { _, err := b.p.Call(ctx, 1, "wait", nil); errs <- err }()
+			<-entered
+		}
+		if _, err = b.p.Call(ctx, 1, "wait", nil); err != fault.TooManyRequests {
+			t.Errorf("the fifth: %v", err)
+		}
+		close(release)
+		for range 4 {
+			must(t, <-errs)
+		}
 
-	// A call that is running when the connection ends may have been executed.
-	gone := make(chan struct{})
-	a.p.Handle("leave", func(context.Context, uint64, []byte) ([]byte, error) {
-		go a.stop()
-		<-gone
-		return nil, nil
-	})
-	if _, err = b.p.Call(ctx, 1, "leave", nil); !errors.Is(err, ErrLost) || errors.Is(err, errUnreachable) {
-		t.Errorf("a call that was cut: %v", err)
-	}
-	close(gone)
-	a.stop()
-	wait.For(t, "calls fail at once", func() bool {
-		_, err := b.p.Call(ctx, 1, "echo", nil)
-		return errors.Is(err, errUnreachable)
+		// A call that is running when the connection ends may have been executed.
+		gone := make(chan struct{})
+		a.p.Handle("leave", func(context.Context, uint64, []byte) ([]byte, error) {
+			go a.stop()
+			<-gone
+			return nil, nil
+		})
+		if _, err = b.p.Call(ctx, 1, "leave", nil); !errors.Is(err, ErrLost) || errors.Is(err, errUnreachable) {
+			t.Errorf("a call that was cut: %v", err)
+		}
+		close(gone)
+		a.stop()
+		wait.For(t, "calls fail at once", func() bool {
+			_, err := b.p.Call(ctx, 1, "echo", nil)
+			return errors.Is(err, errUnreachable)
+		})
 	})
 }
 
@@ -402,26 +396,28 @@ func (n *node) snapshotEnd() bool {
 }
 
 func TestSnapshot(t *testing.T) {
-	const size = 1<<20 + 17
-	a, b := start(t, 1, machine(70, size)), start(t, 2)
-	meet(a, b)
-	a.p.Send([]*pb.Message{snapshot(a, b, 5, 60)})
-	m := b.next()
-	file := <-b.files
-	if !a.snapshotEnd() {
-		t.Fatal(a.log)
-	}
-	if meta := m.GetSnapshot().GetMetadata(); m.GetTerm() != 5 || meta.GetIndex() != 70 || meta.GetTerm() != 3 || len(meta.GetConfState().GetVoters()) != 2 {
-		t.Errorf("the message says %v", m)
-	} else if file != filepath.Join(b.dir, SnapshotFile(meta)) {
-		t.Errorf("the file is %s", file)
-	}
-	got, err := os.ReadFile(file)
-	must(t, err)
-	if !bytes.Equal(got, pattern(size)) {
-		t.Error("the data differs")
-	}
-	wantFiles(t, b.dir, filepath.Base(file))
+	virtual(t, func(t *testing.T, w network) {
+		const size = 1<<20 + 17
+		a, b := w.start(1, machine(70, size)), w.start(2)
+		meet(a, b)
+		a.p.Send([]*pb.Message{snapshot(a, b, 5, 60)})
+		m := b.next()
+		file := <-b.files
+		if !a.snapshotEnd() {
+			t.Fatal(a.log)
+		}
+		if meta := m.GetSnapshot().GetMetadata(); m.GetTerm() != 5 || meta.GetIndex() != 70 || meta.GetTerm() != 3 || len(meta.GetConfState().GetVoters()) != 2 {
+			t.Errorf("the message says %v", m)
+		} else if file != filepath.Join(b.dir, SnapshotFile(meta)) {
+			t.Errorf("the file is %s", file)
+		}
+		got, err := os.ReadFile(file)
+		must(t, err)
+		if !bytes.Equal(got, pattern(size)) {
+			t.Error("the data differs")
+		}
+		wantFiles(t, b.dir, filepath.Base(file))
+	})
 }
 
 func wantFiles(t *testing.T, dir string, want ...string) {
@@ -439,11 +435,13 @@ func wantFiles(t *testing.T, dir string, want ...string) {
 
 // As in etcd, the metric of a single member is 1.
 func TestKnownMetric_CountsThisMember(t *testing.T) {
-	a := start(t, 1)
-	a.p.SetMembership(Membership{Index: 1, Members: []Member{{ID: 1}}})
-	known := map[string]int64{}
-	a.p.metrics.known.Each(func(labels []string, g *metric.Gauge) { known[strings.Join(labels, " ")] = g.Value() })
-	if len(known) != 1 || known["1 1"] != 1 {
-		t.Errorf("known: %v", known)
-	}
+	virtual(t, func(t *testing.T, w network) {
+		a := w.start(1)
+		a.p.SetMembership(Membership{Index: 1, Members: []Member{{ID: 1}}})
+		known := map[string]int64{}
+		a.p.metrics.known.Each(func(labels []string, g *metric.Gauge) { known[strings.Join(labels, " ")] = g.Value() })
+		if len(known) != 1 || known["1 1"] != 1 {
+			t.Errorf("known: %v", known)
+		}
+	})
 }

@@ -42,6 +42,12 @@ func virtual(t *testing.T, test func(t *testing.T, w network)) {
 // connections. They run on real time, so they must not depend on how long anything takes.
 func kernel(t *testing.T) network { return network{t, context.Background(), resolve.Dial} }
 
+// onEachNetwork runs a test on virtual time, and again with the kernel's sockets, to which senders can write without blocking.
+func onEachNetwork(t *testing.T, test func(t *testing.T, w network)) {
+	t.Run("virtual", func(t *testing.T) { virtual(t, test) })
+	t.Run("kernel", func(t *testing.T) { test(t, kernel(t)) })
+}
+
 // listen listens on a free port.
 func (w network) listen() net.Listener {
 	w.t.Helper()

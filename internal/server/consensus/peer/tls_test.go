@@ -10,53 +10,59 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/transport/listen"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestTLS_RequiresTrustedCertificates(t *testing.T) {
-	testenv.Parallel(t)
-	trusted, others := authority.New(t, "trusted"), authority.New(t, "others")
-	member := func(id uint64, by *authority.Authority) *node {
-		cert, key := by.Issue("member").Files(t)
-		credentials, err := listen.TLS{
-			CertFile: cert, KeyFile: key, TrustedCAFile: trusted.File(), ClientCertAuth: true,
-		}.Load()
-		must(t, err)
-		l, err := listen.Listen(context.Background(), []url.URL{{Scheme: "https", Host: "127.0.0.1:0"}}, listen.Options{Credentials: credentials})
-		must(t, err)
-		n := kernel(t).startOn(l, id, machine(70, 3<<20), func(o *Options) {
-			o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-				return credentials.Dial(ctx, "tcp", strings.TrimPrefix(address, "https://"))
-			}
-		})
-		n.url = "https://" + l.Addr().String()
-		return n
-	}
-	a, b, other := member(1, trusted), member(2, trusted), member(3, others)
-	meet(a, b, other)
-	connected(t, a, b)
-	for i := range uint64(500) {
-		a.p.Send([]*pb.Message{message(pb.MsgApp, a, b, i, make([]byte, 3000))})
-		b.p.Send([]*pb.Message{message(pb.MsgApp, b, a, i, make([]byte, 3000))})
-	}
-	for i := range uint64(500) {
-		if x, y := a.next().GetIndex(), b.next().GetIndex(); x != i || y != i {
-			t.Fatalf("%d and %d arrive, want %d", x, y, i)
+	onEachNetwork(t, func(t *testing.T, w network) {
+		trusted, others := authority.New(t, "trusted"), authority.New(t, "others")
+		member := func(id uint64, by *authority.Authority) *node {
+			cert, key := by.Issue("member").Files(t)
+			credentials, err := listen.TLS{
+				CertFile: cert, KeyFile: key, TrustedCAFile: trusted.File(), ClientCertAuth: true,
+			}.Load()
+			must(t, err)
+			l, err := listen.Listen(w.ctx, []url.URL{{Scheme: "https", Host: "127.0.0.1:0"}}, listen.Options{Credentials: credentials})
+			must(t, err)
+			n := w.startOn(l, id, machine(70, 3<<20), func(o *Options) {
+				o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+					address = strings.TrimPrefix(address, "https://")
+					raw, err := w.dial(ctx, "tcp", address)
+					if err != nil {
+						return nil, err
+					}
+					return resolve.Handshake(ctx, raw, address, credentials.Client())
+				}
+			})
+			n.url = "https://" + l.Addr().String()
+			return n
 		}
-	}
-	b.p.Send([]*pb.Message{snapshot(b, a, 1, 1)})
-	if !b.snapshotEnd() {
-		t.Error(b.log)
-	}
-	wait.For(t, "the third member has tried", func() bool {
-		return other.p.attempts.Load() > 4 || strings.Contains(other.log.String(), "cannot connect")
+		a, b, other := member(1, trusted), member(2, trusted), member(3, others)
+		meet(a, b, other)
+		connected(t, a, b)
+		for i := range uint64(500) {
+			a.p.Send([]*pb.Message{message(pb.MsgApp, a, b, i, make([]byte, 3000))})
+			b.p.Send([]*pb.Message{message(pb.MsgApp, b, a, i, make([]byte, 3000))})
+		}
+		for i := range uint64(500) {
+			if x, y := a.next().GetIndex(), b.next().GetIndex(); x != i || y != i {
+				t.Fatalf("%d and %d arrive, want %d", x, y, i)
+			}
+		}
+		b.p.Send([]*pb.Message{snapshot(b, a, 1, 1)})
+		if !b.snapshotEnd() {
+			t.Error(b.log)
+		}
+		wait.For(t, "the third member has tried", func() bool {
+			return other.p.attempts.Load() > 4 || strings.Contains(other.log.String(), "cannot connect")
+		})
+		if a.p.Connected(3) || other.p.Connected(1) {
+			t.Error("a certificate of another authority is accepted")
+		}
 	})
-	if a.p.Connected(3) || other.p.Connected(1) {
-		t.Error("a certificate of another authority is accepted")
-	}
 }
 
 // dialError returns the error with which a member fails to connect to a TLS listener that closes each connection
@@ -78,7 +84,7 @@ func dialError(t *testing.T, trusted, signer *authority.Authority, beforeHello f
 			c.Close()
 		}
 	})
-	n := start(t, 1, func(o *Options) {
+	n := kernel(t).start(1, func(o *Options) {
 		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			c, err := load(signer).Dial(ctx, "tcp", address)
 			must(t, err)

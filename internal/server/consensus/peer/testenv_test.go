@@ -1,5 +1,0 @@
-package peer
-
-import "github.com/kvorum/kvorum/internal/testenv"
-
-func init() { testenv.MostlyWaiting() }
