@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -38,44 +37,22 @@ import (
 	"github.com/kvorum/kvorum/test/port"
 )
 
-var old = flag.String("old", "", "directory with the programs kvorum-COMMIT of earlier versions, which make the files in testdata/data")
-
-// versions are the first commits of each format, and releases.
-var versions = []struct {
-	commit  string
-	users   bool // has users and roles
-	backups bool // has backups, snapshots and join tokens
-}{
-	{"cb55ea2", false, false}, // format 1
-	{"80d01cb", false, false},
-	{"d013f3d", true, false},
-	{"bf7736a", true, true},
-	{"80faf93", true, true}, // format 5
-	{"0b320a4", true, true},
-	{"fd4b352", true, true}, // format 6
-	{"93d2708", true, true}, // format 7
-	{"1881f7d", true, true}, // format 8
-	{"8a61c0c", true, true}, // format 9
-	{"396267e", true, true},
-	{"b35861c", true, true}, // wal/history
-	{"1155288", true, true}, // etcd's layout, with links
-	{"57b1032", true, true}, // format 10
-	{"356df90", true, true}, // format 11
-}
-
-// TestData opens what each earlier version has stored, and compares the content with what that
-// version answered itself. The files are made by
+// TestData opens what earlier versions have stored in testdata/data, and compares the content with what each version returned
+// itself. A sample is named after a release, or after the first commit of a format:
 //
-//	go test -tags process ./test/promises -run TestData -old DIRECTORY
+//	state formats 1 to 11   cb55ea2 80d01cb d013f3d bf7736a 80faf93 fd4b352 93d2708 1881f7d 8a61c0c 57b1032 356df90
+//	0.1.0 and 0.4.0         0b320a4 396267e
+//	wal/history             b35861c
+//	etcd's layout           1155288
+//
+// A sample with the suffix -killed has its writes only in the log, so the server must apply them in the format of that version.
+// TestSamples has killed servers of the other formats.
 func TestData(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	for _, v := range versions {
-		t.Run(v.commit, func(t *testing.T) {
-			stored := filepath.Join("testdata", "data", v.commit)
-			if *old != "" {
-				makeData(t, stored, filepath.Join(*old, "kvorum-"+v.commit), v.users, v.backups)
-			}
+	for _, name := range namesIn(t, "data", ".tar.zst") {
+		t.Run(name, func(t *testing.T) {
+			stored := filepath.Join("testdata", "data", name)
 			dir := t.TempDir()
 			unpack(t, stored+".tar.zst", dir)
 			text, err := os.ReadFile(stored + ".txt")
@@ -83,15 +60,16 @@ func TestData(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := string(text)
+			users := strings.Contains(want, "\nuser ") // formats 1 and 2 have none
 
-			s, c := open(t, "", filepath.Join(dir, "data"), v.backups)
-			compare(t, "the data directory", want, content(t, s, c, v.users))
-			if !v.backups {
-				return
-			}
+			// Formats 1 to 3 have no join tokens, snapshots or backups, and the killed servers have made none.
 			token, err := os.ReadFile(filepath.Join(dir, "token"))
-			if err != nil {
-				t.Fatal(err)
+			backups := err == nil
+
+			s, c := open(t, "", filepath.Join(dir, "data"), backups)
+			compare(t, "the data directory", want, content(t, s, c, users))
+			if !backups {
+				return
 			}
 			if _, err := bootstrap.Enroll(t.Context(), bootstrap.EnrollOptions{
 				Dir: t.TempDir(), Join: []string{s.PeerAddr}, Token: string(token), Dial: new(net.Dialer).DialContext, Logger: slog.New(slog.DiscardHandler),
@@ -108,7 +86,7 @@ func TestData(t *testing.T) {
 				restored := filepath.Join(t.TempDir(), "data")
 				run(t, program, append(args, "--data-dir="+restored)...)
 				s, c := open(t, "", restored, true)
-				compare(t, name, withoutMembers(want), withoutMembers(content(t, s, c, v.users)))
+				compare(t, name, withoutMembers(want), withoutMembers(content(t, s, c, users)))
 				s.Stop()
 			}
 		})
@@ -281,11 +259,13 @@ func request(t *testing.T, s *process.Server, method, path, body string) string 
 
 const century = 100 * 365 * 24 * time.Hour
 
-// makeData stores what an earlier program makes of some writes, and what it answers then.
-func makeData(t *testing.T, stored, program string, users, backups bool) {
+// makeData stores what a server makes of some writes, and what it then returns. The server is either killed after the writes, or
+// it saves backups and stops.
+func makeData(t *testing.T, stored, program string, killed bool) {
 	t.Helper()
 	dir := t.TempDir()
-	s, c := open(t, program, filepath.Join(dir, "data"), backups)
+	s, c := open(t, program, filepath.Join(dir, "data"), !killed)
+	s.AwaitFormat(t)
 	ctx := t.Context()
 	must := func(_ any, err error) {
 		t.Helper()
@@ -310,16 +290,16 @@ func makeData(t *testing.T, stored, program string, users, backups bool) {
 	request(t, s, "POST", "/queue", "value=1")
 	request(t, s, "PUT", "/dir/ttl", fmt.Sprintf("value=1&ttl=%d", int64(century/time.Second)))
 	request(t, s, "PUT", "/empty", "dir=true")
-	if users {
-		must(c.UserAdd(ctx, "root", "secret"))
-		must(c.UserGrantRole(ctx, "root", "root"))
-		must(c.RoleAdd(ctx, "app"))
-		must(c.RoleGrantPermission(ctx, "app", "a", "b", clientv3.PermissionType(clientv3.PermReadWrite)))
-		must(c.UserAdd(ctx, "alice", "secret"))
-		must(c.UserGrantRole(ctx, "alice", "app"))
-	}
-	said := content(t, s, c, users)
-	if backups {
+	must(c.UserAdd(ctx, "root", "secret"))
+	must(c.UserGrantRole(ctx, "root", "root"))
+	must(c.RoleAdd(ctx, "app"))
+	must(c.RoleGrantPermission(ctx, "app", "a", "b", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(c.UserAdd(ctx, "alice", "secret"))
+	must(c.UserGrantRole(ctx, "alice", "app"))
+	said := content(t, s, c, true)
+	if killed {
+		s.Kill()
+	} else {
 		endpoint := "--endpoints=" + s.ClientAddr
 		run(t, program, endpoint, "snapshot", "save", filepath.Join(dir, "snapshot.db"))
 		run(t, program, endpoint, "backup", "now", filepath.Join(dir, "backups"))
@@ -327,10 +307,7 @@ func makeData(t *testing.T, stored, program string, users, backups bool) {
 		if err := os.WriteFile(filepath.Join(dir, "token"), []byte(command[slices.Index(command, "--join-token")+1]), 0o600); err != nil {
 			t.Fatal(err)
 		}
-	}
-	s.Stop()
-	if err := os.MkdirAll(filepath.Dir(stored), 0o755); err != nil {
-		t.Fatal(err)
+		s.Stop()
 	}
 	pack(t, dir, stored+".tar.zst")
 	if err := os.WriteFile(stored+".txt", []byte(said), 0o644); err != nil {

@@ -11,48 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/program"
 )
-
-// libraries has a probe for each directory in clients, and the program that it needs.
-var libraries = map[string]struct {
-	needs string
-	probe func(t *testing.T, dir string) []string
-}{
-	"python": {"python3", probePython},
-	"node":   {"node", probeNode},
-	"java":   {"javac", probeJava},
-}
-
-// TestLibraries requires the public names and parameters that the libraries for Python, Node and Java had in each release.
-func TestLibraries(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	for language, library := range libraries {
-		t.Run(language, func(t *testing.T) {
-			if _, err := exec.LookPath(library.needs); err != nil {
-				testenv.Missing(t, "%s is not installed", library.needs)
-			}
-			probe := func(source string) lineSet {
-				dir, err := filepath.Abs(filepath.Join(source, "clients", language))
-				must(t, err)
-				return setOf(library.probe(t, dir))
-			}
-			now := probe("../..")
-			for _, r := range program.Releases[position("0.10.0"):] {
-				released := probe(program.Source(t, r.Commit))
-				if len(released) < 50 {
-					t.Errorf("the probe finds too little in version %s: %q", r.Version, released.sorted())
-				}
-				for _, line := range released.without(now) {
-					t.Errorf("version %s has, and this one lacks: %s", r.Version, line)
-				}
-			}
-		})
-	}
-}
 
 func outputLines(t *testing.T, cmd *exec.Cmd) []string {
 	t.Helper()
@@ -65,18 +24,21 @@ func outputLines(t *testing.T, cmd *exec.Cmd) []string {
 	return strings.Split(strings.TrimSpace(string(out)), "\n")
 }
 
-func probePython(t *testing.T, dir string) []string {
+// probePython lists the public names of the library, and their parameters.
+func probePython(t *testing.T, s subject) []string {
+	need(t, "python3")
 	cmd := exec.CommandContext(t.Context(), "python3", "-B", "testdata/libraries/names.py")
-	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(dir, "src"))
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH="+filepath.Join(s.source, "clients", "python", "src"))
 	return outputLines(t, cmd)
 }
 
 // probeNode imports the package by its name, so the names of its files are free.
-func probeNode(t *testing.T, dir string) []string {
+func probeNode(t *testing.T, s subject) []string {
+	need(t, "node")
 	project := t.TempDir()
 	must(t, os.CopyFS(project, os.DirFS("testdata/libraries")))
 	must(t, os.Mkdir(filepath.Join(project, "node_modules"), 0o700))
-	must(t, os.Symlink(dir, filepath.Join(project, "node_modules", "kvorum")))
+	must(t, os.Symlink(filepath.Join(s.source, "clients", "node"), filepath.Join(project, "node_modules", "kvorum")))
 	return outputLines(t, exec.CommandContext(t.Context(), "node", filepath.Join(project, "names.mjs")))
 }
 
@@ -85,7 +47,8 @@ var javaType = regexp.MustCompile(`^public .*(class|interface) (\S+)(.*) \{$`)
 
 // probeJava lists the signatures of the public types. They include the result and the exceptions, on which compiled programs and
 // their sources depend.
-func probeJava(t *testing.T, dir string) (lines []string) {
+func probeJava(t *testing.T, s subject) (lines []string) {
+	need(t, "javac", "javap")
 	classes := t.TempDir()
 	run := func(tool, root, suffix string, args ...string) []string {
 		must(t, filepath.WalkDir(root, func(name string, _ fs.DirEntry, err error) error {
@@ -96,7 +59,7 @@ func probeJava(t *testing.T, dir string) (lines []string) {
 		}))
 		return outputLines(t, exec.CommandContext(t.Context(), tool, append(args, "-J-XX:TieredStopAtLevel=1")...))
 	}
-	run("javac", filepath.Join(dir, "src", "main"), ".java", "-d", classes)
+	run("javac", filepath.Join(s.source, "clients", "java", "src", "main"), ".java", "-d", classes)
 
 	owner, abstractMethods := "", 0 // the owner is empty outside a public type
 	for _, line := range run("javap", classes, ".class", "-protected") {

@@ -9,99 +9,45 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
-	"regexp"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 )
 
-// arrow separates a command from one of its results.
-const arrow = " => "
-
-// runs reports whether a subject runs the scripts that were written for a release: its own and those of earlier
-// releases. Version 0.2.0 broke the scripts for 0.1.0.
-func (s subject) runs(release string) bool {
-	if s.version == "0.2.0" {
-		return release == s.version
-	}
-	return s.version == "" || position(release) <= position(s.version)
-}
-
-// position returns the index of a release among all releases.
-func position(version string) int {
-	return slices.IndexFunc(program.Releases, func(r program.Release) bool { return r.Version == version })
-}
-
-// probeScripts runs the scripts that every release can run, and those of the releases up to the subject.
-func probeScripts(t *testing.T, s subject) (lines []string) {
-	scripts := scriptsIn(t, "scripts/all")
-	for _, r := range program.Releases {
-		if s.runs(r.Version) {
-			scripts = append(scripts, scriptsIn(t, "scripts/"+r.Version)...)
-		}
-	}
-	scripts = slices.DeleteFunc(scripts, func(script string) bool { return !selected(strings.TrimPrefix(script, "scripts/")) })
-	var mu sync.Mutex
-	concurrently(t, scripts, func(t *testing.T, script string) {
-		observed := runScript(t, s, script, 0)
-		mu.Lock()
-		defer mu.Unlock()
-		for _, line := range observed {
-			lines = append(lines, strings.TrimPrefix(script, "scripts/")+line)
-		}
-	})
-	return lines
-}
-
-// scriptsIn returns the scripts in a directory of testdata, without their extension.
-func scriptsIn(t *testing.T, dir string) (names []string) {
-	entries, err := os.ReadDir(filepath.Join("testdata", dir))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range entries {
-		names = append(names, path.Join(dir, strings.TrimSuffix(e.Name(), ".sh")))
-	}
-	return names
-}
-
-// makeSamples lets a release store its samples, unless they exist: stored data never changes.
-func makeSamples(t *testing.T, s subject) {
-	kinds := []string{"", "-records"}
-	if s.version == "0.5.0" {
-		kinds = append(kinds, "-markers")
-	}
-	for _, kind := range kinds {
-		if _, err := os.Stat(filepath.Join("testdata", "samples", s.version+kind+".tar.gz")); err != nil {
-			runScript(t, s, "samples/make"+kind, 0)
+// need requires programs in the PATH.
+func need(t *testing.T, programs ...string) {
+	t.Helper()
+	for _, name := range programs {
+		if _, err := exec.LookPath(name); err != nil {
+			testenv.Missing(t, "%s is not installed", name)
 		}
 	}
 }
 
-func needShell(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil || runtime.GOOS != "linux" {
-		t.Skip("NOT TESTED: the scripts need Linux and curl")
-	}
+// A script is a file in testdata for bash. It uses the functions of testdata/lib.sh, which also describes its environment.
+type script struct {
+	name     string            // without the extension
+	env      []string          // further variables
+	programs map[string]string // further programs in its PATH, by name
 }
 
 // scriptSlots limits the scripts that run at a time, so that their servers keep up on a small machine.
 var scriptSlots = make(chan struct{}, max(6, runtime.GOMAXPROCS(0)))
 
-// runScript runs a script with the functions of testdata/lib.sh, which describes its environment, and returns what
-// it has observed.
-func runScript(t *testing.T, s subject, script string, wantCode int) (lines []string) {
+// run runs the script with a version, and returns what it has observed.
+func (sc script) run(t *testing.T, s subject) (lines []string) {
 	t.Helper()
-	needShell(t)
+	if runtime.GOOS != "linux" {
+		t.Skip("NOT TESTED: the scripts need Linux")
+	}
+	need(t, "bash", "curl")
 	scriptSlots <- struct{}{}
 	defer func() { <-scriptSlots }()
 
@@ -115,6 +61,9 @@ func runScript(t *testing.T, s subject, script string, wantCode int) (lines []st
 	for _, name := range []string{"kvorum", "etcd", "etcdctl", "etcdutl"} {
 		must(t, os.Symlink(s.program, filepath.Join(private, "bin", name)))
 	}
+	for name, file := range sc.programs {
+		must(t, os.Symlink(file, filepath.Join(private, "bin", name)))
+	}
 	var addresses []string
 	for range 12 {
 		addresses = append(addresses, port.Free(t))
@@ -122,14 +71,15 @@ func runScript(t *testing.T, s subject, script string, wantCode int) (lines []st
 
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", `. "$TESTDATA/lib.sh"; . "$TESTDATA/$0.sh"`, script)
+	cmd := exec.CommandContext(ctx, "bash", "-c", `. "$TESTDATA/lib.sh"; . "$TESTDATA/$0.sh"`, sc.name)
 	cmd.Dir, cmd.SysProcAttr = work, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = []string{
 		"PATH=" + private + "/bin:" + os.Getenv("PATH"), "HOME=" + work, "XDG_STATE_HOME=" + work + "/state",
-		"TMPDIR=" + private, "TZ=UTC", "LC_ALL=C", "TESTDATA=" + testdata, "PRIVATE=" + private, "VERSION=" + s.version,
+		"TMPDIR=" + private, "TZ=UTC", "LC_ALL=C", "TESTDATA=" + testdata, "PRIVATE=" + private, "SOURCE=" + s.source,
 		"ADDRESSES=" + strings.Join(addresses, " "), "DEV_PORT=" + devPort(t),
 		fmt.Sprintf("NETWORK=127.%d.%d", 1+rand.IntN(250), rand.IntN(250)),
 	}
+	cmd.Env = append(cmd.Env, sc.env...)
 	output, err := os.Create(filepath.Join(private, "script.log"))
 	must(t, err)
 	defer output.Close()
@@ -137,8 +87,8 @@ func runScript(t *testing.T, s subject, script string, wantCode int) (lines []st
 	must(t, cmd.Start())
 	_ = cmd.Wait()                                      // the exit code is checked below
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // what is left of its process group, after a timeout
-	if code := cmd.ProcessState.ExitCode(); code != wantCode {
-		t.Fatalf("%s.sh exits with %d, want %d\n%s", script, code, wantCode, logTails(private))
+	if code := cmd.ProcessState.ExitCode(); code != 0 {
+		t.Fatalf("%s.sh exits with %d\n%s", sc.name, code, logTails(private))
 	}
 
 	observations, err := filepath.Glob(private + "/observed/*.what")
@@ -161,13 +111,6 @@ func devPort(t *testing.T) string {
 	return ""
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func logTails(dir string) (text string) {
 	logs, _ := filepath.Glob(filepath.Join(dir, "*.log"))
 	for _, name := range logs {
@@ -185,56 +128,28 @@ func readObservation(t *testing.T, base, root string) []string {
 	must(t, err)
 	text := strings.ReplaceAll(string(stdout), root, "")
 
-	results := append(created(readLines(t, base+".before"), readLines(t, base+".after")), "exit code "+code)
+	outcome := title + " => exit code " + code
+	var details []string
 	switch mode {
 	case "exact":
-		results = append(results, "prints "+strconv.Quote(text))
-	case "shape":
-		results = append(results, shapeOf(text)...)
+		return []string{outcome + ", prints " + strconv.Quote(text)}
+	case "lines":
+		details = strings.Fields(text)
+	case "json":
+		for decoder := json.NewDecoder(strings.NewReader(text)); ; {
+			var value any
+			if decoder.Decode(&value) != nil {
+				break // a command that fails may print no JSON
+			}
+			details = append(details, fields("", value)...)
+		}
 	}
-	for i, result := range results {
-		results[i] = title + arrow + result
+	lines := []string{outcome}
+	for _, detail := range details {
+		lines = append(lines, title+" => "+detail)
 	}
-	return results
+	return lines
 }
-
-// created describes the files that are new. The content of a data directory is not part of any promise.
-func created(before, after []string) (results []string) {
-	added := setOf(after).without(setOf(before))
-	for _, name := range added {
-		if dir, ok := strings.CutSuffix(name, "/identity.json"); ok {
-			results = append(results, "creates the data directory "+varying.ReplaceAllString(dir, "#"))
-		}
-	}
-	for _, name := range added {
-		inDataDirectory := func(other string) bool {
-			dir, ok := strings.CutSuffix(other, "identity.json")
-			return ok && strings.HasPrefix(name, dir)
-		}
-		if !slices.ContainsFunc(after, inDataDirectory) {
-			results = append(results, "creates "+varying.ReplaceAllString(name, "#"))
-		}
-	}
-	return results
-}
-
-// shapeOf returns the fields of JSON, or else the lines of a text without what varies between runs, which
-// includes the width of columns.
-func shapeOf(text string) (results []string) {
-	var value any
-	if json.Unmarshal([]byte(text), &value) == nil && strings.ContainsAny(text, "{[") {
-		return fields("", value)
-	}
-	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" {
-			results = append(results, "prints "+strings.Join(strings.Fields(varying.ReplaceAllString(line, "#")), " "))
-		}
-	}
-	return results
-}
-
-// varying are versions, IDs, numbers, times and sizes, which differ between runs and versions.
-var varying = regexp.MustCompile(`\(devel\)|\bv\d+\.[\d.]+|[0-9a-f]{10,}|\d[\d.:TZ-]*( ?([kKMG]i?)?B\b|[mµn]?s\b)?`)
 
 // fields returns the paths and types of everything in a JSON value.
 func fields(path string, value any) []string {

@@ -25,7 +25,7 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// routes are requests without a body.
+// routes are requests for the paths that docs/openapi.yaml does not describe.
 const routes = `
 GET /health
 GET /livez
@@ -73,25 +73,6 @@ POST /v3/auth/status
 POST /v3/auth/user/list
 POST /v3/auth/role/list
 POST /v3beta/kv/range
-GET /api/v1/cluster
-GET /api/v1/samples
-GET /api/v1/events
-GET /api/v1/member
-GET /api/v1/slow
-GET /api/v1/ls
-GET /api/v1/keys
-GET /api/v1/search
-GET /api/v1/history
-GET /api/v1/deleted
-GET /api/v1/diff
-GET /api/v1/rare
-GET /api/v1/revision
-GET /api/v1/session
-POST /api/v1/session
-DELETE /api/v1/session
-GET /api/v1/backups
-POST /api/v1/backups
-POST /api/v1/backups/1/verify
 GET peer /members
 GET peer /version
 GET peer /health
@@ -104,6 +85,7 @@ func probeServer(t *testing.T, of subject) []string {
 	s := process.Start(t, process.Options{
 		Binary: of.program, Flags: []string{"--enable-v2=true", "--enable-pprof", "--metrics=extensive", "--bcrypt-cost=4"},
 	})
+	s.AwaitFormat(t)
 	var now []string
 	for line := range strings.Lines(strings.TrimSpace(routes)) {
 		line = strings.TrimSpace(line)
@@ -167,6 +149,9 @@ func metrics(t *testing.T, url string) (found []string) {
 	defer resp.Body.Close()
 	lines := bufio.NewScanner(io.LimitReader(resp.Body, 64<<20))
 	for lines.Scan() {
+		if strings.HasPrefix(strings.TrimPrefix(lines.Text(), "# TYPE "), "go_") {
+			continue // these depend on the version of Go
+		}
 		if typed, ok := strings.CutPrefix(lines.Text(), "# TYPE "); ok {
 			found = append(found, "metric "+typed)
 		} else if m := sample.FindStringSubmatch(lines.Text()); m != nil {

@@ -14,9 +14,6 @@ import (
 	"github.com/kvorum/kvorum/internal/system/fileio"
 )
 
-// cacheName is the name of the directory that contains each cacheDir.
-const cacheName = "kvorum-tests"
-
 // cacheDir returns a directory for the source or the program of one version. It outlives the tests, so that all
 // packages and later runs share it.
 func cacheDir(name string) string {
@@ -24,7 +21,7 @@ func cacheDir(name string) string {
 	if err != nil {
 		cache = os.TempDir()
 	}
-	return filepath.Join(cache, cacheName, name)
+	return filepath.Join(cache, "kvorum-tests", name)
 }
 
 // root returns the directory of the module that contains cmd/kvorum.

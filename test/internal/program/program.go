@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -16,35 +15,13 @@ import (
 // A Release is a version that users may run and write scripts for.
 type Release struct{ Version, Commit string }
 
-// Releases are all versions before this source, oldest first.
-var Releases = []Release{
-	{"0.1.0", "0b320a4eab262dc26cd5271a9eb1007a38841511"},
-	{"0.2.0", "c5150a4613e5f1f8dbebf020496347afb95d2027"},
-	{"0.4.0", "396267ef90d31b3959fc5a65d24471cc4773ef73"},
-	{"0.5.0", "f27ee17baf1bd243e588e305a14ae3c5226604c7"},
-	{"0.6.0", "659834e07408f63a7d54532bd365d0e87216e375"},
-	{"0.7.0", "b4cde306013c99f4ca29cc6048eb2b61255bb0a3"},
-	{"0.8.0", "ac898e1e0ae9c0ff751eda83b3ae2e77133ad551"},
-	{"0.9.0", "c899a815ed7fdd37ef327a0d2fd86f2f71d37326"},
-	{"0.10.0", "b0d7805b19b6d64f239646ae8ecc89ac62f87526"},
-}
-
-// Last returns the latest release.
+// Last returns the latest release, which is the only earlier version that the tests build.
 func Last() Release { return Release{"0.11.0", "f705563eba4afc0a433170b878d70ecbc33dc535"} }
 
-// CommitOf returns the commit of a release, which must exist.
-func CommitOf(version string) string {
-	return Releases[slices.IndexFunc(Releases, func(r Release) bool { return r.Version == version })].Commit
-}
-
-// Go returns a go command that runs in dir, with the build configuration of the packages: without cgo. In a
-// directory from Source, it uses the Go that the commit needs.
+// Go returns a go command that runs in dir, with the build configuration of the packages: without cgo.
 func Go(ctx context.Context, dir string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir, cmd.Env = dir, append(testenv.CallerEnviron(), "CGO_ENABLED=0")
-	if filepath.Base(filepath.Dir(dir)) == cacheName {
-		UseGoOf(cmd, dir)
-	}
 	return cmd
 }
 

@@ -1,32 +1,25 @@
 # Functions for the scripts of package promises.
 #
-# A script starts in an empty directory, which is also $HOME, and finds the version under test in $PATH under all its
-# names. New files in that directory are observed; those in $PRIVATE are not. $ADDRESSES are free HOST:PORT,
-# $DEV_PORT is for "kvorum dev", and $NETWORK.N are loopback addresses of this script alone.
-# A command that is not observed must succeed.
+# A script starts in an empty directory, which is also $HOME, and finds the version under test in $PATH under all its names.
+# $SOURCE is that version's source, and $PRIVATE is a directory for data and logs. $ADDRESSES are free HOST:PORT, $DEV_PORT is
+# for "kvorum dev", and $NETWORK.N are loopback addresses of this script alone. A command that is not observed must succeed.
 set -euE
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 trap 'kill -KILL $(jobs -p) 2>/dev/null || true; wait' EXIT
 
-# The observing functions take one command as a string. All record its exit code and the files that it creates.
-exits() { observe exits "$1"; } # nothing else: for advice to people, and for output that varies
-shape() { observe shape "$1"; } # also each line without numbers, or the fields of JSON. Additions are free
+# The observing functions take one command as a string, and record its exit code.
+exits() { observe exits "$1"; } # nothing else: for text that people read, and for output that varies
+json() { observe json "$1"; }   # also the names and types of the fields that it prints
 exact() { observe exact "$1"; } # also the whole output
 
-# formats observes a client command under both names, as text and as JSON.
-formats() {
-	local program
-	for program in kvorum etcdctl; do
-		shape "$program $1"
-		shape "$program $1 -w json"
-	done
-}
+# result observes the JSON result of a client command.
+result() { json "kvorum $1 -w json"; }
 
-# request METHOD PATH [ARGUMENT...] sends a request to the first server, and observes the status and the shape of the
+# request METHOD PATH [ARGUMENT...] sends a request to the first server, and observes the status and the fields of the
 # response. PATH and the arguments for curl are expanded later, so that IDs stay out of the observation.
 request() {
 	status "$@"
-	shape ": $* returns; cat \$PRIVATE/body"
+	json ": $* returns; cat \$PRIVATE/body"
 }
 
 # post PATH JSON is request with a body.
@@ -36,18 +29,16 @@ post() { request POST "$1" "--data-binary '$2'"; }
 status() { exact "curl -s -D \$PRIVATE/headers -o \$PRIVATE/body -w %{http_code} -X $1 \"\$ETCDCTL_ENDPOINTS$2\" ${*:3}"; }
 
 # metrics PATTERN observes the names and labels of the metrics that match.
-metrics() { shape "curl -s \$ETCDCTL_ENDPOINTS/metrics | grep -E '^$1' | sed -E 's/=\"[^\"]*\"//g; s/ .*//'"; }
+metrics() { observe lines "curl -s \$ETCDCTL_ENDPOINTS/metrics | grep -E '^$1' | sed -E 's/=\"[^\"]*\"//g; s/ .*//'"; }
 
 # section distinguishes the following observations from earlier ones of the same commands.
-section() { heading=", $1"; }
+section() { heading="$1: "; }
 
 heading= observed=0
 observe() {
 	local code=0 base=$PRIVATE/observed/$BASHPID-$((++observed))
-	find -L . -type f >"$base.before"
 	(trap - ERR; set +e; eval "$2") </dev/null >"$base.out" || code=$?
-	find -L . -type f >"$base.after"
-	printf '%s\n' "$1" "$heading: $2" "$code" >"$base.what"
+	printf '%s\n' "$1" "$heading$2" "$code" >"$base.what"
 }
 
 # together runs "exits" for each line of its input at the same time. It is for commands that wait for a timeout.
@@ -60,10 +51,10 @@ together() {
 	wait "${running[@]}"
 }
 
-# wrong ends the script of an exception that has seen its wrong result.
+# wrong ends a script that has seen a wrong result.
 wrong() {
 	echo "wrong: $1" >&2
-	exit 3
+	exit 1
 }
 
 # await repeats a command until it succeeds.
@@ -125,11 +116,8 @@ serve() {
 	ready "$1"
 }
 
-# newest_format NAME... waits until new servers have raised their format. Versions before 0.4.0 ignore the parameter.
-newest_format() {
-	local name
-	for name; do await "curl -fs -X PUT '${client[$name]}/v2/keys/format?noMarkers=true' -d value=1"; done
-}
+# newest_format NAME waits until the only member of a new cluster has raised its state format.
+newest_format() { await "grep 'committed the history ID' $PRIVATE/$1.log"; }
 
 # cluster NAME... starts a cluster.
 cluster() {

@@ -1,3 +1,14 @@
+# Functions for the scripts that make and read the sample $SAMPLE of the release $VERSION. Its files are in $samples.
+samples=$PRIVATE/samples archive=$TESTDATA/samples/$SAMPLE.tar.gz
+mkdir "$samples"
+
+pack() {
+	rm -f "$samples"/*/reserve
+	tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -C "$samples" -c . | gzip -9n >"$archive"
+}
+
+unpack() { tar -xzf "$archive" --no-same-owner -C "$samples" "$@"; }
+
 # The samples are encrypted for this key, which protects nothing.
 recipient=age1tjaly8mm326ymfxze5y43y69cjm6888pcnc6jeshkswklgk3wg7qmxqdgd
 echo AGE-SECRET-KEY-12GNRAAT62G0SP9WNRRAAY7WMQTZWSW00WGNFNPDPQRE9MMCA6VWQDTHL2E >"$PRIVATE/identity"
@@ -8,9 +19,7 @@ sample_witness() {
 	launch witness kvorum witness --data-dir "$PRIVATE/samples/witness" --listen-peer-urls unix://witness:1 --join "$1"
 }
 
-century=3000000000 # seconds
+# journal TARGET prints the directory in which sync keeps the originals of a file or directory during a rollout.
+journal() { echo "$XDG_STATE_HOME/kvorum-sync/kvorum-undo-$EUID-$(printf %s "$(realpath "$1")" | sha256sum | head -c 32)"; }
 
-pack_samples() {
-	rm -f "$samples"/*/reserve
-	tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -C "$samples" -c . | gzip -9n >"$TESTDATA/samples/$1.tar.gz"
-}
+century=3000000000 # seconds

@@ -1,7 +1,6 @@
-# Part of make.sh: a member and a machine of 0.9.0 that were killed while the machine had a candidate. scripts/0.9.0/machine.sh
-# opens them.
-place recipes
-export ETCDCTL_ENDPOINTS=${client[recipes]}
+# Stores a member and a machine that were killed while the machine had a candidate.
+. "$TESTDATA/samples/common.sh"
+
 sample_member recipes
 await 'kvorum quota set /unused/ --keys 1'
 machine=$samples/machine
@@ -32,9 +31,10 @@ await 'grep observing $PRIVATE/rollout.log && grep added $machine/conf'
 finish machine KILL
 kvorum release abort /app/
 wait "${pid[rollout]}" || true
-ls "$machine"/{.conf.kvorum-undo/.index,files/{.kvorum-undo/.index,.kvorum-release,.kvorum-deleted}}
+for target in conf files; do mv "$(journal "$machine/$target")" "$machine/journal-$target"; done # their names depend on the path
+ls "$machine"/{journal-{conf,files}/.index,files/{.kvorum-release,.kvorum-deleted}}
 python3 -c 'import json, os, sys; json.dump({n: os.getxattr(sys.argv[1], n).decode() for n in os.listxattr(sys.argv[1])}, sys.stdout)' \
-	"$machine/.conf.kvorum-undo/.1" >"$machine/attributes.json"
+	"$machine/journal-conf/.1" >"$machine/attributes.json"
 grep user.kvorum.release "$machine/attributes.json"
 
 kvorum put /env/GREETING 'say "hi" to $USER'
@@ -51,3 +51,4 @@ await 'grep ^report/ $PRIVATE/holder.log'
 revision >"$machine/revision"
 finish recipes KILL
 finish holder KILL
+pack

@@ -1,7 +1,5 @@
-# Lets the release $VERSION store the markers that 0.5.0 introduced, which scripts/0.5.0/markers.sh reads.
+# Stores the markers of forked backups, of a forced member, and of the leases of a queue.
 . "$TESTDATA/samples/common.sh"
-samples=$PRIVATE/samples
-mkdir "$samples"
 
 # The links that name the writer of each backup file (30f7f5b7). A clone and its original save different changes.
 backups=(--backup-to "$samples/forked" --backup-changes-interval 1s)
@@ -47,4 +45,4 @@ kvorum --user alice:secret enqueue mail claimed
 curl -fs -u alice:secret -X POST "${client[queues]}/api/v1/queues/mail/take?ttl=86400"
 kvorum --user alice:secret enqueue mail delayed --delay 24h
 finish queues
-pack_samples "$VERSION-markers"
+pack

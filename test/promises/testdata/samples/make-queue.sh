@@ -1,6 +1,6 @@
-# Part of make.sh: a member of 0.10.0 that was killed while only its log had the commands of a queue. scripts/0.10.0/queue.sh opens it.
-place queue
-export ETCDCTL_ENDPOINTS=${client[queue]}
+# Stores a member that was killed while only its log had the commands of a queue.
+. "$TESTDATA/samples/common.sh"
+
 sample_member queue
 await "grep 'committed the history ID' $PRIVATE/queue.log"
 mail=$ETCDCTL_ENDPOINTS/api/v1/queues/mail
@@ -10,3 +10,4 @@ kvorum enqueue mail delayed --delay 24h
 curl -fs -H 'Idempotency-Key: taken' -X POST "$mail/take?ttl=86400&worker=sample"
 revision >"$samples/queue-revision"
 finish queue KILL
+pack

@@ -1,8 +1,6 @@
-# Opens the records of the release $version.
+# Opens what make-records.sh has stored. Versions 0.1.0 and 0.2.0 had only users, roles and tokens.
 . "$TESTDATA/samples/common.sh"
-samples=$PRIVATE/samples
-mkdir "$samples"
-tar -xzf "$TESTDATA/samples/$version-records.tar.gz" -C "$samples"
+unpack
 
 # secured NAME starts a server that requires a login.
 secured() {
@@ -15,7 +13,7 @@ records() {
 	exact 'kvorum get /config/db/port --user alice:secret'
 	exits 'kvorum get /other --user alice:secret'
 	exact 'kvorum user list'
-	[[ $version != 0.[12].0 ]] || return 0
+	[[ $VERSION != 0.[12].0 ]] || return 0
 	exits 'kvorum get /config/db/port --user bob:secret'
 	exact 'kvorum put /config/second 1 && kvorum put /config/third 1'
 	kvorum del /config/second
@@ -31,11 +29,22 @@ records() {
 	done
 }
 
+accepts_token() {
+	curl -fs -H "Authorization: $(cat "$samples/token")" "$ETCDCTL_ENDPOINTS/v3/kv/range" -d '{"key":"L2NvbmZpZy9h"}' >/dev/null
+}
+
 section "a data directory"
-# At the end of each hour, a leader drops the token keys that are older than three days, such as the key of the recorded token.
-while [[ $(date -u +%M) == 59 ]]; do sleep 1; done
 secured records
-exact 'curl -s -o /dev/null -w %{http_code} -H "Authorization: $(cat $samples/token)" $ETCDCTL_ENDPOINTS/v3/kv/range -d "{\"key\":\"L2NvbmZpZy9h\"}"'
+# In the last two seconds of each hour, a leader drops old token keys, such as that of the recorded token. A second copy of the
+# data that starts after those seconds keeps the key for an hour, so one of two attempts succeeds at any time of day.
+if ! accepts_token; then
+	finish records
+	rm -r "$samples/records"
+	unpack ./records
+	sleep 3
+	secured records
+	accepts_token
+fi
 records
 finish records
 
@@ -45,7 +54,7 @@ kvorum snapshot restore "$samples/snapshot.db" --data-dir "$samples/restored" --
 secured restored
 records
 finish restored
-[[ $version != 0.[12].0 ]] || return 0
+[[ $VERSION != 0.[12].0 ]] || return 0
 
 section "a member that has stopped, and one that is to rejoin"
 unset ETCDCTL_USER

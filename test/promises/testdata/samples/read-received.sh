@@ -1,0 +1,7 @@
+# The log of this member depends on a sealed table (f77d9242) with copied files (877b9aa9). No other member could repair it.
+. "$TESTDATA/samples/common.sh"
+unpack
+start receiver --data-dir "$samples/receiver" --listen-peer-urls unix://receiver:1
+await 'kvorum get /copied/100 --consistency s | grep /copied/100'
+exact 'kvorum get --prefix /copied/ --consistency s --keys-only | grep -c .'
+exact 'kvorum get --prefix /copied/ --consistency s | cksum'

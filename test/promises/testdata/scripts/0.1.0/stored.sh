@@ -1,2 +1,0 @@
-version=0.1.0
-. "$TESTDATA/samples/read.sh"

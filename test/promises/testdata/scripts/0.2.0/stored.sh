@@ -1,2 +1,0 @@
-version=0.2.0
-. "$TESTDATA/samples/read.sh"

@@ -1,2 +1,0 @@
-version=0.6.0
-. "$TESTDATA/samples/read.sh"

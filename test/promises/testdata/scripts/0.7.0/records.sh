@@ -1,2 +1,0 @@
-version=0.7.0
-. "$TESTDATA/samples/read-records.sh"

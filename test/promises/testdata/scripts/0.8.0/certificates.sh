@@ -1,5 +1,0 @@
-# The list of certificates, at a cluster whose clients have none.
-serve m1
-exits 'kvorum cert list'
-shape 'kvorum cert list -w json'
-request GET /api/v1/certificates

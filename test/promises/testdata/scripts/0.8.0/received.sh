@@ -1,8 +1,0 @@
-# The log of this member depends on a sealed table (f77d9242) with copied files (877b9aa9). No other member could repair it.
-. "$TESTDATA/samples/common.sh"
-mkdir "$PRIVATE/samples"
-tar -xzf "$TESTDATA/samples/0.8.0.tar.gz" -C "$PRIVATE/samples" ./receiver
-start receiver --data-dir "$PRIVATE/samples/receiver" --listen-peer-urls unix://receiver:1
-await 'kvorum get /copied/100 --consistency s | grep /copied/100'
-exact 'kvorum get --prefix /copied/ --consistency s --keys-only | grep -c .'
-exact 'kvorum get --prefix /copied/ --consistency s | cksum'

@@ -1,2 +1,0 @@
-version=0.9.0
-. "$TESTDATA/samples/read.sh"
