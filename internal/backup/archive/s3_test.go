@@ -115,6 +115,10 @@ func TestBucket_WaitsForASlowCompletion(t *testing.T) {
 	const stallTimeout = 20 * time.Millisecond
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
+		if r.Method == http.MethodPut {
+			<-r.Context().Done() // a late response could overtake the timeout on a busy machine
+			return
+		}
 		time.Sleep(5 * stallTimeout) // before the status
 		_ = http.NewResponseController(w).Flush()
 		time.Sleep(5 * stallTimeout) // before the body
