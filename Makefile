@@ -199,7 +199,7 @@ compat: ## tests with unmodified clients of several versions, and comparison wit
 
 etcd-releases: ## the swap, imports and standbys with etcd 3.4 to 3.7, also after restores and upgrades; builds 3.5 and later
 	@command -v etcd >/dev/null || { echo "installing Debian's etcd-server, which is 3.4"; apt-get update -q && apt-get install -qy etcd-server; }
-	$(CAMPAIGN) ./test/compat -run 'TestPast|TestImport$$|TestFollow|TestReplay|TestSwap_(RunningCluster|RollbackAndForce|ComparesAcrossCompactions)'
+	$(CAMPAIGN) ./test/compat -run 'TestPast|TestImport$$|TestFollow|TestReplay|TestSwap_(RunningCluster|RollbackAndForce|ComparesAcrossCompactions)' -exhaustive
 
 kubernetes: ## a real kube-apiserver, whose members restart and are killed; KUBE=DIR names the directory of its programs
 	@PATH="$(abspath $(KUBE)):$$PATH"; command -v kube-apiserver >/dev/null && command -v kubectl >/dev/null || { \

@@ -20,7 +20,7 @@ var groupFlags = map[string]string{busy: "-timeout=30m", waiting: "-timeout=30m 
 func groupOf(dir string) string {
 	switch dir {
 	case "./cmd/kvorum", "./examples", "./test/clients", "./test/docs", "./test/kubernetes", "./test/locks",
-		"./test/queues", "./test/reference", "./test/releases", "./test/services":
+		"./test/queues", "./test/releases", "./test/services":
 		return waiting
 	case "./test/sim", "./test/world":
 		return computing

@@ -37,9 +37,9 @@ func TestArguments_SelectWhatDependsOnTheTier(t *testing.T) {
 func TestArguments_PutEachPackageIntoOneGroup(t *testing.T) {
 	const full = "func TestFull(){ testenv.Full(t) }"
 	module := moduleOf(map[string]string{
-		"api/a_test.go": full, "test/crash/a_test.go": full, "test/reference/a_test.go": full, "test/sim/a_test.go": full,
+		"api/a_test.go": full, "test/crash/a_test.go": full, "test/releases/a_test.go": full, "test/sim/a_test.go": full,
 	})
-	for group, want := range map[string]string{busy: "./test/crash ./api", waiting: "./test/reference", computing: "./test/sim"} {
+	for group, want := range map[string]string{busy: "./test/crash ./api", waiting: "./test/releases", computing: "./test/sim"} {
 		if got, err := arguments(module, group); !strings.HasSuffix(got, "$ "+want) || err != nil {
 			t.Errorf("%s: got %s (%v), want %s", group, got, err, want)
 		}
