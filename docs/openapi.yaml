@@ -2181,7 +2181,7 @@ components:
       type: object
       required: [results]
       properties:
-        results: {type: array, items: {$ref: '#/components/schemas/QueueBatchResult'}, description: 'In the order of the jobs. At etcd and earlier versions, it may cover only the first ones: send the others again.'}
+        results: {type: array, items: {$ref: '#/components/schemas/QueueBatchResult'}, description: 'In the order of the jobs. At etcd, it may cover only the first ones: send the others again.'}
     QueueBatchResult:
       type: object
       required: [status]
