@@ -108,3 +108,11 @@ func TestUnknownSubcommand_Fails(t *testing.T) {
 	}
 	visit(newRoot())
 }
+
+func TestHelp_ListsBooleanFlagsWithoutValues(t *testing.T) {
+	for line, flag := range map[string]string{"--help": "--version", "get --help": "--prefix", "options": "--debug"} {
+		if _, help, _ := execute(t, newRoot(), line); !strings.Contains(help, flag+"  ") {
+			t.Errorf("kvorum %s does not list %s alone:\n%s", line, flag, help)
+		}
+	}
+}

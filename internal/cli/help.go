@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // setHelp sets the help of a root and all its commands. Under etcd's names, the root has cobra's plain list.
@@ -19,6 +20,7 @@ func (a *App) setHelp(root *cobra.Command) {
 		root.SetHelpCommandGroupID(etcdUtility.ID)
 	}
 
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), "Flags.FlagUsages |", "Flags | flagUsages |"))
 	plain := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		unknown := cmd.Flags().Args() // for these, cobra would show the help of their parent
@@ -34,6 +36,14 @@ func (a *App) setHelp(root *cobra.Command) {
 			}
 		}
 	})
+}
+
+func init() { cobra.AddTemplateFunc("flagUsages", FlagUsages) }
+
+// FlagUsages formats flags for a help text. It omits the values that pflag lists after each Boolean flag, which users rarely need.
+func FlagUsages(flags *pflag.FlagSet) string {
+	const values = "[=true|false]"
+	return strings.ReplaceAll(flags.FlagUsages(), values, strings.Repeat(" ", len(values)))
 }
 
 func printUnknown(cmd *cobra.Command, words []string) {
@@ -144,7 +154,7 @@ func (a *App) printOverview(root *cobra.Command) {
 		s.printNames(w, titleWidth)
 	}
 
-	fmt.Fprintf(w, "\nFlags:\n%s\n", root.LocalFlags().FlagUsages())
+	fmt.Fprintf(w, "\nFlags:\n%s\n", FlagUsages(root.LocalFlags()))
 	fmt.Fprintf(w, "Use \"%s help --all\" for a description of each command.\n", root.Name())
 	fmt.Fprintf(w, "Use \"%s [command] --help\" for the flags and examples of one.\n", root.Name())
 	fmt.Fprintf(w, "Use \"%s options\" for the flags of all client commands.\n", root.Name())

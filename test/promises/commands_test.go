@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	helpFlag    = regexp.MustCompile(`^\s+(?:-(\w), )?--([\w-]+)(?:\[=true\|false\])?(?: ([\w\[\]=".,]+))?(?:\s{2,}(.*))?$`)
+	helpFlag    = regexp.MustCompile(`^\s+(?:-(\w), )?--([\w-]+)(?: ([\w\[\]=".,]+))?(?:\s{2,}(.*))?$`)
 	helpDefault = regexp.MustCompile(`\(default (.*)\)$`)
 	completion  = regexp.MustCompile(`(?m)^([a-z][\w-]*)\t`)
 	serverFlag  = regexp.MustCompile(`^  --([\w-]+) '(.*)'$`)

@@ -25,7 +25,7 @@ func optionsCommand(*cli.App) *cobra.Command {
 			_, err := fmt.Fprintf(cmd.OutOrStdout(),
 				"Flags of all client commands:\n\n%s\nEach flag can also be set by an environment variable: --dial-timeout by KVORUM_DIAL_TIMEOUT or\nETCDCTL_DIAL_TIMEOUT. Flags take precedence over KVORUM_*, which overrides ETCDCTL_*.\n\n"+
 					"With KVORUM_CONFIRM=true, destructive commands ask for confirmation on a terminal.\n\nExit codes:\n\n%s\n",
-				shown.FlagUsages(), cli.Indent(exit.Help))
+				cli.FlagUsages(shown), cli.Indent(exit.Help))
 			return err
 		},
 	}
