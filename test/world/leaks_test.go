@@ -239,8 +239,8 @@ func (u usage) addProcess(m *machine, stacks []stack) {
 	for _, s := range m.stacksIn(stacks) {
 		count := s.count
 		switch inner, outer := s.functions[0], s.functions[len(s.functions)-1]; {
-		case inner == "rpc.(*workers).work", outer == "net/http.(*persistConn).writeLoop":
-		case outer == "internal/transport/socket.(*pooled).accept", outer == "server.(*startingPort).accept": // some starts leave one for each port
+		case inner == "internal/transport/rpc.(*workers).work", outer == "net/http.(*persistConn).writeLoop":
+		case outer == "internal/transport/socket.(*pooled).accept", outer == "internal/server.(*startingPort).accept": // some starts leave one for each port
 		case outer == "net/http.(*persistConn).readLoop" && inner != outer: // otherwise it waits for a body to be closed
 			u["connections of "+owner] -= count
 		case slices.Contains(s.functions, "internal/connect/failover.(*Pool).monitor"):
