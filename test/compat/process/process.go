@@ -205,8 +205,8 @@ func (s *Server) probe(ctx context.Context) error {
 	return harness.Serves(ctx, conn)
 }
 
-// AwaitFormat waits until a new cluster has raised its data format, which happens shortly after it starts to serve. Until
-// then, it ignores request IDs and rejects the features that need them. s must be the only member.
+// AwaitFormat waits until a new cluster has raised its data format and confirmed its history ID, which may happen just
+// after it starts to serve. Until then, it reports no position for request IDs. s must be the only member.
 func (s *Server) AwaitFormat(t testing.TB) {
 	t.Helper()
 	s.process().AwaitOutput(t, "committed the history ID")

@@ -145,8 +145,8 @@ func (c *Cluster) StartAll() {
 	}
 }
 
-// AwaitFormat waits until a cluster with empty disks has raised its data format, which happens shortly after it starts to
-// serve. Until then, it ignores request IDs. A test needs this only after it has erased the members.
+// AwaitFormat waits until a cluster with empty disks has raised its data format and confirmed its history ID. Until then, it
+// reports no position for request IDs. A test needs this only after it has erased the members.
 func (c *Cluster) AwaitFormat() {
 	c.t.Helper()
 	wait.For(c.t, "the data format", func() bool {
