@@ -23,7 +23,7 @@
 //
 //   - TestLastRelease compares it with this source: commands, flags, settings, variables, routes, RPCs, metrics, the names
 //     in the supported Go packages and in the libraries, and what the scripts in testdata/scripts observe. They observe exit
-//     codes, HTTP statuses, fields of JSON and stored values, but not the wording of messages.
+//     codes, HTTP statuses, fields of JSON and stored values, but not the wording of messages. Only the campaign runs all scripts.
 //   - TestMessages sends the messages that its clients and members add to etcd's API.
 //   - TestClient runs a Go program that it has built against this source's server.
 //
@@ -34,7 +34,7 @@
 //
 // A script may use only what the last release has. To run one probe:
 //
-//	KVORUM_TIER=full go test -tags process ./test/promises -run TestLastRelease/script-queues
+//	KVORUM_TIER=campaign go test -tags process ./test/promises -run TestLastRelease/script-backups
 //
 // TestSafeguards uses the same functions for scripts, and checks this source alone for wrong results.
 package promises

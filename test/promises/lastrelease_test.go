@@ -35,6 +35,9 @@ func lastRelease(t *testing.T) subject { return subjectAt(t, program.Last().Comm
 // A probe describes a part of a version's interface, with one line for each fact that programs may depend on.
 type probe func(*testing.T, subject) []string
 
+// featureScripts are the scripts of the full tier: one for each feature, and one for the values that mixed clusters must derive alike.
+var featureScripts = []string{"keys", "locks", "queues", "services", "releases", "derived"}
+
 // probes returns all probes by their names.
 func probes(t *testing.T) map[string]probe {
 	all := map[string]probe{
@@ -43,6 +46,9 @@ func probes(t *testing.T) map[string]probe {
 	}
 	for _, name := range namesIn(t, "scripts", ".sh") {
 		all["script-"+name] = func(t *testing.T, s subject) []string {
+			if !slices.Contains(featureScripts, name) {
+				testenv.Campaign(t)
+			}
 			return script{name: "scripts/" + name}.run(t, s)
 		}
 	}

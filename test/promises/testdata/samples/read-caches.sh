@@ -1,5 +1,6 @@
 # Starts each client from what make-caches.sh has stored, during an outage. A new store then starts. The client must keep its
-# cached content while the folder is empty there, and then use the next release.
+# cached content while the folder is empty there, and then use the next release. The expected output for 0.6.0 says so too,
+# although that version itself took the empty folder.
 . "$TESTDATA/samples/common.sh"
 . "$TESTDATA/samples/followers/follow.sh"
 unpack

@@ -2,6 +2,8 @@
 . "$TESTDATA/samples/common.sh"
 unpack
 start receiver --data-dir "$samples/receiver" --listen-peer-urls unix://receiver:1
-await 'kvorum get /copied/100 --consistency s | grep /copied/100'
+await "grep 'restored a snapshot' $PRIVATE/receiver.log"
+finish receiver
+sample_member receiver --force-new-cluster # data of an earlier state format is served only after a leader has raised it
 exact 'kvorum get --prefix /copied/ --consistency s --keys-only | grep -c .'
 exact 'kvorum get --prefix /copied/ --consistency s | cksum'
