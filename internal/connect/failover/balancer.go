@@ -136,8 +136,11 @@ func (b *links) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	}
 	result := balancer.PickResult{SubConn: l.conn}
 	// A side connection is meant for one member, whatever its lineage is, and a health check asks for the lineage.
-	if cmp.Or(c.pin.endpoint, c.endpoint) != nil && info.FullMethodName != healthpb.Health_Check_FullMethodName {
+	if e := cmp.Or(c.pin.endpoint, c.endpoint); e != nil && info.FullMethodName != healthpb.Health_Check_FullMethodName {
 		c.expected, result.Metadata = c.pool.mu.own.lineage.ID, c.pool.mu.own.expected
+		if e.outsider != 0 {
+			return balancer.PickResult{}, errForeign
+		}
 	}
 	return result, nil
 }

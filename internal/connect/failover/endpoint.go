@@ -22,6 +22,7 @@ type Endpoint struct {
 	link      *link       // the gRPC connection that was last used; may be nil
 	staleHTTP bool        // its idle HTTP connections are older than the replacement of a link
 	reply     reply       // to the last survey, or to a probe since
+	outsider  uint64      // its fingerprint, if the pool has to reject requests for it; see survey.go
 	memberID  uint64      // according to the proxy's check; 0 if it is unknown
 }
 

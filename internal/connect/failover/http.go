@@ -152,11 +152,14 @@ type transport struct {
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	t.pool.mu.Lock()
-	stale, expected := t.endpoint.staleHTTP, t.pool.mu.own.lineage.ID
+	stale, outsider, expected := t.endpoint.staleHTTP, t.endpoint.outsider, t.pool.mu.own.lineage.ID
 	t.endpoint.staleHTTP = false
 	t.pool.mu.Unlock()
 	if stale {
 		t.inner.CloseIdleConnections()
+	}
+	if outsider != 0 {
+		return nil, errForeignHTTP
 	}
 
 	var remote net.Addr

@@ -48,7 +48,7 @@ type member struct {
 	refusal   atomic.Pointer[fault.Fault] // the result of all calls but probes
 	id        atomic.Value                // the ID and position of the last call
 
-	lineage  atomic.Pointer[lineage.Lineage] // nil for etcd
+	lineage  atomic.Pointer[lineage.Lineage] // nil for etcd and a proxy
 	interval atomic.Int64                    // the milliseconds that probes report
 
 	losses atomic.Int64 // the number of further calls, other than probes, that get no response

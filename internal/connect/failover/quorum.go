@@ -59,7 +59,7 @@ func (p *Pool) confirmOwn(conn grpc.ClientConnInterface, endpoints []*Endpoint, 
 				case r.superseded:
 					cancel()
 				case p.confirmsQuorum(ctx, conn, to, own.ID):
-					r.hasQuorum = true
+					r.Lineage, r.hasQuorum = own, true // a proxy reports only the fingerprint
 					cancel()
 				}
 			}

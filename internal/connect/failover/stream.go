@@ -97,6 +97,10 @@ func (s *stream) attempt(next attemptSpec) error {
 	inner, err := s.open(c.ctx, finish)
 	if err != nil {
 		finish(err)
+		if errors.Is(err, errForeign) { // see Endpoint.outsider
+			s.pool.rejectedAsForeign(s.caller, c, len(next.tried))
+			return ErrUnavailable
+		}
 		return causeOf(c.ctx, err)
 	}
 	s.ClientStream, s.call = inner, c

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,6 +29,9 @@ import (
 // have been restored. With several endpoints, it asks each of them, lineage.Choose decides, and the first request waits for
 // that. With one endpoint, the pool begins with the first lineage that it sees, and a survey searches for it on new connections
 // (search.go). In both cases, a cluster that confirms a quorum keeps the pool (quorum.go).
+//
+// A proxy neither reports a lineage nor rejects requests. Its position reveals a part of its cluster's history ID, the
+// fingerprint. If that shows another cluster, the endpoint is an outsider, and the pool itself rejects the requests for it.
 
 var errForeign = statusOf(extension.ForeignCluster)
 
@@ -94,11 +98,12 @@ func (p *Pool) accepts(ctx context.Context, e *Endpoint, r reply) bool {
 	if len(p.mu.endpoints) == 1 {
 		return !r.isOtherThan(own.lineage.ID)
 	}
-	if !r.ID.IsZero() { // a survey ends once a majority agrees, so it may lack this reply
+	if r.fingerprint != 0 { // a survey ends once a majority agrees, so it may lack this reply
 		e.reply = r
+		p.markOutsidersLocked()
 		p.ratifyLocked()
 	}
-	return !own.differs(r.ID)
+	return !own.differs(r.ID) && e.outsider == 0
 }
 
 // ratifyLocked makes a provisional lineage final once enough endpoints have reported it. While they agree, no survey does that.
@@ -160,6 +165,7 @@ func (p *Pool) startSurveyLocked() {
 		defer p.mu.Unlock()
 		close(own.running)
 		*own = result
+		p.markOutsidersLocked()
 		if len(endpoints) != 1 || !former.ID.IsZero() || result.expected == nil { // merely learning a lineage delays no search
 			own.surveyed = time.Now()
 		}
@@ -190,19 +196,22 @@ func (p *Pool) survey(ctx context.Context) ownCluster {
 
 // A reply is what the response to a health check says about the member's cluster.
 type reply struct {
-	lineage.Lineage      // zero if it has reported none
-	superseded      bool // its cluster asks clients not to use it
-	unsupported     bool // it cannot report anything, like etcd
-	isProxy         bool // it reports a position, but no lineage
-	hasQuorum       bool // it has confirmed a quorum in this survey
+	lineage.Lineage        // zero if it has reported none
+	fingerprint     uint64 // 0 if it has reported neither a lineage nor a position
+	superseded      bool   // its cluster asks clients not to use it
+	unsupported     bool   // it cannot report anything, like etcd
+	hasQuorum       bool   // it has confirmed a quorum in this survey
 }
 
-func (r reply) isMissing() bool { return r.ID.IsZero() && !r.unsupported && !r.isProxy }
+func (r reply) isMissing() bool { return r.fingerprint == 0 && !r.unsupported }
 
-func (r reply) belongsTo(id lineage.ID) bool { return r.ID == id }
+func (r reply) belongsTo(id lineage.ID) bool { return r.fingerprint == fingerprintOf(id) }
 
-// isOtherThan reports whether a reply shows a lineage other than id.
-func (r reply) isOtherThan(id lineage.ID) bool { return !r.ID.IsZero() && r.ID != id }
+// fingerprintOf returns the part of a history ID that a position reveals. The history in a position is the first eight
+// bytes, which are inverted while authentication is enabled.
+func fingerprintOf(id lineage.ID) uint64 { return uninverted(binary.BigEndian.Uint64(id[:])) }
+
+func uninverted(lineageID uint64) uint64 { return min(lineageID, ^lineageID) }
 
 func replyOf(trailer metadata.MD) (r reply, position requestid.Position) {
 	if texts := trailer[extension.PositionHeader]; len(texts) > 0 {
@@ -210,10 +219,16 @@ func replyOf(trailer metadata.MD) (r reply, position requestid.Position) {
 	}
 	values := trailer[extension.LineageTrailer]
 	if len(values) == 0 {
-		return reply{unsupported: position.History == 0, isProxy: position.History != 0}, position
+		return reply{fingerprint: uninverted(position.History), unsupported: position.History == 0}, position
 	}
 	r.Lineage, _ = lineage.Parse([]byte(values[0])) // a damaged one is unknown
+	r.fingerprint = fingerprintOf(r.ID)
 	return r, position
+}
+
+// isOtherThan reports whether a reply shows a lineage other than id. A fingerprint alone cannot become a pool's first lineage.
+func (r reply) isOtherThan(id lineage.ID) bool {
+	return r.fingerprint != 0 && r.fingerprint != fingerprintOf(id) && !(r.ID.IsZero() && id.IsZero())
 }
 
 // ask returns the reply of one member. Unlike a probe, it requires no leader: a cluster must not lose its votes during an election.
@@ -238,7 +253,7 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []r
 		checks   sync.WaitGroup
 		mu       sync.Mutex
 		reported = make([]reply, len(endpoints))
-		counts   = map[lineage.ID]int{}
+		counts   = map[uint64]int{}
 	)
 	for i, e := range endpoints {
 		checks.Go(func() {
@@ -250,10 +265,10 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []r
 			defer mu.Unlock()
 			reported[i] = r
 			if !r.superseded {
-				counts[r.ID]++
+				counts[r.fingerprint]++
 			}
 			switch {
-			case r.unsupported || 2*counts[r.ID] > len(endpoints):
+			case r.unsupported || 2*counts[r.fingerprint] > len(endpoints):
 				cancel()
 			case r.ID.IsZero(): // a proxy, so the others probably have no lineage to report either
 				time.AfterFunc(probeDelay, cancel)
@@ -297,4 +312,27 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) (own ownCluster
 			"has a majority: %s; list only the members of one cluster", strings.Join(names, ", "))
 	}
 	return own
+}
+
+// markOutsidersLocked finds the endpoints that are proxies of another cluster.
+//
+// A proxy does not tell whether its cluster descends from the pool's lineage, as after a restore. So it becomes an
+// outsider only while more endpoints report that lineage. It remains one when those are silent, unless most endpoints join it.
+func (p *Pool) markOutsidersLocked() {
+	own, support := p.mu.own.lineage.ID, map[uint64]int{}
+	for _, e := range p.mu.endpoints {
+		if !e.reply.superseded {
+			support[e.reply.fingerprint]++
+		}
+	}
+	for _, e := range p.mu.endpoints {
+		r := e.reply
+		isOutvoted := support[r.fingerprint] < support[fingerprintOf(own)] || e.outsider == r.fingerprint
+		switch {
+		case r.ID.IsZero() && r.isOtherThan(own) && isOutvoted && 2*support[r.fingerprint] <= len(p.mu.endpoints):
+			e.outsider, e.failed = r.fingerprint, true
+		case r.fingerprint != 0, r.unsupported, len(p.mu.endpoints) == 1: // if it is silent, the last result stands
+			e.outsider = 0
+		}
+	}
 }

@@ -3,6 +3,7 @@ package failover
 import (
 	"encoding/binary"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,6 +24,14 @@ func join(l lineage.Lineage, members ...*member) {
 		m.lineage.Store(&l)
 		m.lineageID.Store(binary.BigEndian.Uint64(l.ID[:]))
 		m.calls.Store(0)
+	}
+}
+
+// joinAsProxies moves endpoints to a cluster. Like proxies, they then report only a position, and reject no request.
+func joinAsProxies(l lineage.Lineage, members ...*member) {
+	join(l, members...)
+	for _, m := range members {
+		m.lineage.Store(nil)
 	}
 }
 
@@ -103,6 +112,42 @@ func TestOneEndpoint_FollowsACutoverFromAFrozenMember(t *testing.T) {
 		c.retired.Store(1)
 		if n := c.failures(get); n > 1 {
 			t.Errorf("%d calls failed", n)
+		}
+	})
+}
+
+func TestProxy_IsAvoidedOnlyWhileItIsForeign(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		proxy := c.members[0]
+		// A probe finds out, since the fake proxy does not reject the position of a write.
+		executes := func() bool {
+			time.Sleep(5 * time.Second)
+			c.pool.Position(t.Context())
+			synctest.Wait()
+			proxy.calls.Store(0)
+			c.failures(put)
+			c.failures(get)
+			return proxy.calls.Load() > 0
+		}
+		join(original, c.members...)
+		joinAsProxies(original, proxy)
+		if !executes() {
+			t.Error("a proxy of the cluster is not used")
+		}
+		joinAsProxies(unrelated, proxy)
+		if executes() {
+			t.Error("a foreign proxy is used")
+		}
+		c.members[1].frozen.Store(true)
+		c.members[2].frozen.Store(true)
+		if executes() {
+			t.Error("a foreign proxy is used while the cluster is silent")
+		}
+		c.members[1].frozen.Store(false)
+		c.members[2].frozen.Store(false)
+		joinAsProxies(unrelated, c.members...)
+		if !executes() || c.failures(put) > 0 {
+			t.Error("the client does not follow a cutover")
 		}
 	})
 }
