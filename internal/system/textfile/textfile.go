@@ -25,8 +25,8 @@ func DecodeFrom(unmarked encoding.Encoding, data []byte) []byte {
 	return text
 }
 
-// NewReader returns a reader of the text of r as UTF-8. It waits for the first three bytes and reads ahead, so it does not suit
-// a terminal.
+// NewReader returns a reader of the text of r as UTF-8. It reads ahead, and returns nothing before three bytes or the end
+// of r have arrived.
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, decoder(encoding.Nop)) }
 
 func decoder(unmarked encoding.Encoding) transform.Transformer {

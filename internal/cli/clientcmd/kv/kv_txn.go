@@ -59,12 +59,8 @@ END`,
 					fmt.Fprintln(cmd.OutOrStdout(), text)
 				}
 			}
-			input := cmd.InOrStdin()
-			if tty.TerminalInput(cmd) == nil {
-				input = textfile.NewReader(input)
-			}
 			txn, err := tty.UntilInterrupted(cmd, func() (txnText, error) {
-				return readTxn(a, input, interactive || a.Called == cli.Etcdctl, prompt)
+				return readTxn(a, cmd.InOrStdin(), interactive || a.Called == cli.Etcdctl, prompt)
 			})
 			if err != nil {
 				return err
@@ -117,6 +113,10 @@ func readTxn(a *cli.App, r io.Reader, strict bool, prompt func(string)) (txnText
 	var txn txnText
 	lines := bufio.NewReader(r)
 	prompt("compares:")
+	// The decoder waits for three bytes, but a user who has typed an empty line waits for the next prompt.
+	if first, _ := lines.Peek(1); string(first) != "\n" && string(first) != "\r" {
+		lines = bufio.NewReader(textfile.NewReader(lines))
+	}
 	err := readBlock(lines, "compares", false, func(line string) error {
 		cmp, err := parseCompare(a, line)
 		txn.compares = append(txn.compares, cmp)

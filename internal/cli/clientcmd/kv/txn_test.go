@@ -2,8 +2,10 @@ package kv
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"unicode/utf8"
 
 	"github.com/cockroachdb/datadriven"
@@ -90,6 +92,27 @@ func TestReadTxn(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The input of "docker exec -i" or ssh is a pipe, although a user types it.
+func TestTxn_PromptsAfterAnEmptyFirstLineFromAPipe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		input, keyboard := io.Pipe()
+		defer keyboard.Close()
+		var prompts strings.Builder
+		cmd := TxnCommand(new(cli.App))
+		cmd.SetArgs([]string{"--interactive"})
+		cmd.SetIn(input)
+		cmd.SetOut(&prompts)
+		cmd.SetErr(io.Discard)
+		go cmd.ExecuteContext(t.Context())
+
+		fmt.Fprintln(keyboard)
+		synctest.Wait()
+		if want := "compares:\nsuccess requests (get, put, del):\n"; prompts.String() != want {
+			t.Errorf("prompts %q, want %q", prompts.String(), want)
+		}
+	})
 }
 
 // FuzzReadTxn checks that the parser returns only transactions that clientv3
