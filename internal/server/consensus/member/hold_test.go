@@ -20,7 +20,7 @@ func TestHold_OutlivesItsMemberUntilAnotherOneReleasesIt(t *testing.T) {
 		r := start(m)
 		defer func() { check(t, r.shutdown()) }()
 		go m.identity.announceHold(t.Context()) // Run starts it only for a member with a network
-		time.Sleep(5 * time.Second) // until it leads
+		time.Sleep(5 * time.Second)             // until it leads
 		check(t, m.propose(t.Context(), state.Command{Kind: state.Publish, Request: m.identity.publication("m1", nil)}))
 		wantAfterSetting := func(hold bool, reason string) {
 			t.Helper()
