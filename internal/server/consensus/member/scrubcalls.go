@@ -82,9 +82,6 @@ func (s *scrubber) callOne(ctx context.Context, id state.MemberID, request strin
 }
 
 func explainScrubCall(id state.MemberID, err error) string {
-	if errors.Is(err, errors.ErrUnsupported) {
-		return "its version cannot scrub: upgrade it"
-	}
 	return fmt.Sprintf("it does not respond (%v): start it, or run 'kvorum member remove %x' if it is lost",
 		err, uint64(id))
 }
