@@ -548,6 +548,14 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
+// A member that waits for a leader to raise its format has a quorum, but serves no clients.
+func TestReadiness_FailsWhileClientsWait(t *testing.T) {
+	m := newMember(t, Options{})
+	m.set(func(s *sequencer) { s.mu.status.Recovery = make(chan struct{}) })
+	wantHTTP(t, m.url+"/readyz/linearizable_read", 503, "[-]linearizable_read failed: "+fault.Recovering.Text+"\n\n")
+	wantHTTP(t, m.url+"/livez", 200, "ok\n")
+}
+
 // No kind needs more than state.ServingFormat yet, so users, which format 3 has added, stand in for the next one.
 func TestWrite_NeedsTheFormatOfItsKind(t *testing.T) {
 	m := newMemberOf(t, Options{RequestTimeout: 50 * time.Millisecond}, newSequencerIn(t, 2))

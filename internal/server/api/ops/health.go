@@ -31,7 +31,11 @@ var (
 			return fault.ReplicaStale // the read would wait for its timeout
 		}
 		if m.Status().Leader != 0 {
-			return m.Read(ctx, true)
+			err := m.Read(ctx, true)
+			if err == nil && m.Status().Recovery != nil {
+				return fault.Recovering // clients wait until the leader has raised the data format
+			}
+			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, electionGrace)
 		defer cancel()
