@@ -234,7 +234,7 @@ var applicationMutants = []mutant{
 		like: "machines get a combination that nobody has reviewed",
 		file: "internal/feature/release/publisher/publish.go",
 		edits: []string{
-			`b.headRevision > p.Revision`,
+			`b.HeadRevision > p.Revision`,
 			`false`,
 		},
 		foundBy: []suite{{"internal/feature/release/publisher", "^TestPublish_RejectsAPlanFromBeforeAnotherRelease$"}},
@@ -264,7 +264,7 @@ var applicationMutants = []mutant{
 		like: "no rollback is possible after many retries",
 		file: "internal/feature/release/publisher/retention.go",
 		edits: []string{
-			`&& number != l.records[l.Current].Previous`,
+			`&& number != l.Records[l.Current].Previous`,
 			``,
 		},
 		foundBy: []suite{{"internal/feature/release/publisher", "^TestRollback_ReachesThePreviousReleaseAfterManyFailures$"}},

@@ -96,7 +96,7 @@ var coreMutants = []mutant{
 		like: "the stage 1 selects all clones of a machine",
 		file: "internal/feature/release/decision.go",
 		edits: []string{
-			`case p.ownership == notOwner:`,
+			`case p.Ownership == NotOwner:`,
 			`case false:`,
 		},
 		foundBy: []suite{worldSimulation},
@@ -116,8 +116,8 @@ var coreMutants = []mutant{
 		like: "each retry of a bad release stops another machine",
 		file: "internal/feature/release/publisher/preview.go",
 		edits: []string{
-			`last, isRetry := l.lastAttempt(changes)`,
-			`last, isRetry := l.lastAttempt("")`,
+			`last, isRetry := l.LastAttempt(changes)`,
+			`last, isRetry := l.LastAttempt("")`,
 		},
 		foundBy: []suite{worldSimulation},
 	},
