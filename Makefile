@@ -25,12 +25,12 @@ PACKAGE = GOTOOLCHAIN=go$(shell cat .go-version) $(GO) run -C tools ./release -o
 RACE_PACKAGES = $(addprefix ./internal/,transport/rpc connect/failover server/storage/watch $(addprefix server/consensus/,peer replica wal))
 
 # The campaign runs it for every package with tests, except these:
-#   - test, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
+#   - test, its helpers, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
 #   - clientcmd, its bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
 #   - archive takes over four minutes with it.
 #   - testenv checks the signals that children inherit, and the C library reserves one of them.
 #   - The others have no concurrency.
-RACE_EXCLUDED = test/.*|examples|cmd/kvorum|kvorumtest|internal/(cli/clientcmd(/bench)?|backup/.*|testenv|config|protocol/.*|feature/release/(plan|folder))
+RACE_EXCLUDED = test/.*|examples|cmd/kvorum|kvorumtest|internal/(cli/clientcmd(/bench)?|backup/.*|testenv(/(linear|load|port|program))?|config|protocol/.*|feature/release/(plan|folder))
 RACE_ALL = $(shell $(GO) list -tags process -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vxE "$$($(GO) list -m)/($(RACE_EXCLUDED))")
 
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.

@@ -20,7 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/test/leak"
+	"github.com/kvorum/kvorum/internal/testenv/leak"
 )
 
 func TestMain(m *testing.M) { leak.Main(m) }

@@ -16,8 +16,8 @@ import (
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // TestMain starts the server of the examples.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestFollow_TakesPartInRollouts(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestWatch_OutlastsAChangeOfAuthenticationOrFails(t *testing.T) {

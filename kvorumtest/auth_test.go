@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A right that one member has confirmed counts for the very next call at every other, and so

@@ -13,8 +13,8 @@ import (
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A spare is also a read replica: any client may send it serializable gets, but nothing else.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli/clientcmd"
 	"github.com/kvorum/kvorum/internal/protocol/lockpb"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // command runs a command line until it succeeds, since a new cluster needs a moment to raise its format.

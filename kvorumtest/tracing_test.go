@@ -20,8 +20,8 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/tracing"
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv/proxytest"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // spanCollector receives spans as any OpenTelemetry collector does.

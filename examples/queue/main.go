@@ -25,7 +25,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/kvorum/kvorum/examples/held"
+	"github.com/kvorum/kvorum/examples/internal/held"
 )
 
 const (

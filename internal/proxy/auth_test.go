@@ -19,8 +19,8 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/lockpb"
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func as(user string) func(*clientv3.Config) {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A client adds a watcher to a stream whose token has expired. A member accepts that, but the proxy needs another

@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/proxy"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 func TestRequestMemory_IsASetting(t *testing.T) {

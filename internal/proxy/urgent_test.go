@@ -13,8 +13,8 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/electionpb"
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // All clients of a proxy share its connection to a member, and thus the member's memory for one connection.

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 const denied, empty, invalid = "etcdserver: permission denied", "etcdserver: user name is empty", "etcdserver: invalid auth token"

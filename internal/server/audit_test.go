@@ -28,9 +28,9 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/followpb"
 	"github.com/kvorum/kvorum/internal/protocol/lockpb"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // secret is part of all values and passwords of the tests for the audit log.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/config"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestReload_EnablesChangesAndDisablesTheAuditLog(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // login returns a client of a user, or an anonymous one if the name is empty.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A slow copy lists all files, and copies them only after the member has written so much that its log and its table

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // runAs runs a member as a program with a name does.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/system/certificate"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // distrust connects to a peer port as a client that trusts no CA.

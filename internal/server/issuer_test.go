@@ -24,8 +24,8 @@ import (
 	"github.com/kvorum/kvorum/internal/server/consensus/peer"
 	"github.com/kvorum/kvorum/internal/system/certificate"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // running is a server of a cluster that makes its own certificates.

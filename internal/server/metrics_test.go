@@ -14,7 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // moving are the metrics that the traffic of TestMetrics changes.

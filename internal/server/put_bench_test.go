@@ -7,7 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	callers "github.com/kvorum/kvorum/test/bench/load"
+	callers "github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // BenchmarkPut measures a whole member on disk with many concurrent clients. Its

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestRollout_EndsWhenARevocationListNamesItsAuthor(t *testing.T) {

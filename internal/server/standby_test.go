@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/config"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 	"github.com/kvorum/kvorum/internal/transport/listen"
-	"github.com/kvorum/kvorum/test/authority"
 )
 
 func TestStandby_NeedsACertificateFromTheCAOfItsSource(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/logging"
 	"github.com/kvorum/kvorum/internal/system/certificate"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/internal/transport/socket"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {

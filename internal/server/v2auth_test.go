@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/authority"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 )
 
 // openGuests gives clients of the v2 API without credentials the rights for /a/.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
 )
 
 func TestMedian(t *testing.T) {

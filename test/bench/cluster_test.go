@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 	"github.com/kvorum/kvorum/test/bench/internal/kube"
-	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // startSecure starts members of kvorum with mTLS.

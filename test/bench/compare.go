@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // comparison is a load that runs with both servers.

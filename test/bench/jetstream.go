@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 func (p product) isJetStream() bool {

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // memory is resident memory in bytes. The kernel can reclaim file-backed pages, such as the program and etcd's

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
-	"github.com/kvorum/kvorum/test/bench/peer"
-	"github.com/kvorum/kvorum/test/cputime"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/load"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/test/bench/internal/peer"
 )
 
 // store is a store that is compared by its puts. All of them acknowledge a put when it is synced.

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // manyPods stores objects like the pods of Kubernetes, each of them twice, so that half of the bytes

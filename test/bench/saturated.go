@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // saturated measures the most that three members can do.

@@ -14,9 +14,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/monitoring/histogram"
-	"github.com/kvorum/kvorum/test/bench/load"
-	"github.com/kvorum/kvorum/test/cputime"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/load"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // point is a size at which the figures of a curve are measured.

@@ -18,10 +18,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
-	"github.com/kvorum/kvorum/test/cputime"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
+	"github.com/kvorum/kvorum/internal/testenv/load"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // product is a server program under test.

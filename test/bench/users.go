@@ -10,8 +10,8 @@ import (
 	"os/exec"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
 	"github.com/kvorum/kvorum/test/bench/internal/users/driver"
-	"github.com/kvorum/kvorum/test/cputime"
 )
 
 // settleTime is the time for work that outlasts the users' calls, such as acknowledgments and the followers' apply.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // withV2 returns the products with the v2 API enabled, which requires an older

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestAccess_ShowsASuspension(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // put writes keys and returns the last revision.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/system/pause"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // testFaults runs the examples together. Each phase continues with the state that the previous one has left.

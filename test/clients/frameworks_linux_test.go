@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/program"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 const shopFolder = "/shop/config/"

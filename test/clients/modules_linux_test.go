@@ -11,7 +11,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/authority"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

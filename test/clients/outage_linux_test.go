@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // proxyGrant is the permission of the proxy's own user in the guide.

@@ -16,9 +16,9 @@ import (
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/program"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // testProbes runs the programs of testdata, each with a folder, service and queue that are named after its language.

@@ -21,9 +21,9 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/clientcmd"
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 	"github.com/kvorum/kvorum/internal/testenv/proxytest"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
 )
 
 var etcdctlFlag = flag.String("etcdctl", "", "an etcdctl 3.7 to use instead of building one from the module in test/bench/etcd")

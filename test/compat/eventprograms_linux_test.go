@@ -29,8 +29,8 @@ import (
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	builds "github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	builds "github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // A foreignProgram is a row of the table of TestEvents.

@@ -23,8 +23,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	builds "github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	builds "github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 var etcdsFlag = flag.String("etcds", "", "further servers for TestImport and TestSwap, separated by colons")

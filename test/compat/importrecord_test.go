@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // record writes the copy of a data directory, and what the server had after its restart,

@@ -16,10 +16,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // The tests in this file run programs that log in with a user and password.

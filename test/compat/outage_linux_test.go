@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // outageCaller is a client with a name and a lease of its own.

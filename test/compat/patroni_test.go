@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // TestKeysFromPython runs python3-etcd, a client of the v2 API.

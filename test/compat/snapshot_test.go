@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // TestSnapshot_RoundTrips moves data from this program to real servers of etcd and back, with

@@ -20,14 +20,14 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	builds "github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/linear"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/linear"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	builds "github.com/kvorum/kvorum/internal/testenv/program"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // swapCluster is a cluster with TLS on all ports, whose members run either etcd or kvorum with the same flags.

@@ -25,8 +25,8 @@ import (
 	"github.com/kvorum/kvorum/internal/system/datadir"
 	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/testenv"
-	builds "github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/wait"
+	builds "github.com/kvorum/kvorum/internal/testenv/program"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // The failure matrix of a swap: in each phase, each fault strikes each of three members, and the operator then either

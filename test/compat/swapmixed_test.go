@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	builds "github.com/kvorum/kvorum/test/internal/program"
+	builds "github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // A swap finishes if its first or its second member runs the last release.

@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // TestV2Etcdctl checks that etcdctl 3.4, with the v2 API, prints the same with

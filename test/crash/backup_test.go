@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/s3server"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A cluster is lost with all its machines. One command on one of the new machines restores it

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // bootstrapAt bootstraps a cluster with a member on each machine, at the given URLs.

@@ -22,7 +22,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/datadir"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // fill writes until the server has ended, and returns what was acknowledged.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // Each drill causes a failure, and then runs only commands that kvorum prints. A failure of one member happens

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/internal/harness"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 )
 
 // A drill is a cluster with TLS and users on machines of its own, operated through a shell as an operator would.

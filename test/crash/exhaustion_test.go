@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // A client that leaks connections is named, and does not lock out probes.

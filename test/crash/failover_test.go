@@ -15,8 +15,8 @@ import (
 
 	clusterclient "github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/network"
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/internal/testenv/linear"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 )
 
 func (c *cluster) addresses() (all []string) {

@@ -16,7 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/internal/testenv/linear"
 )
 
 // registers is the number of registers per epoch.
@@ -144,7 +144,7 @@ func (a *workload) keep(history []linear.Operation) {
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		a.t.Fatal(err)
 	}
-	a.t.Logf("verify it again: go test ./test/linear -run Histories -v -history %s", file)
+	a.t.Logf("verify it again: go test ./internal/testenv/linear -run Histories -v -history %s", file)
 }
 
 // A observer writes down what one client does and sees.

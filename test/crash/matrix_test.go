@@ -20,8 +20,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // The matrix causes each failure on one voter, on a majority and on all voters, beside a read replica or a witness,

@@ -14,7 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/test/internal/harness"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 	"github.com/kvorum/kvorum/test/internal/netns"
 )
 

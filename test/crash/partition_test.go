@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/network"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 )
 
 // ways returns the ways from some members to others.

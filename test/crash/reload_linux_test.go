@@ -13,8 +13,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/terminal"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestHangup_ReloadsConfiguration(t *testing.T) {

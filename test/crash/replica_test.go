@@ -19,7 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/network"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 )
 
 const servesClients = "ready to serve client requests"

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/protocol/extension"
-	"github.com/kvorum/kvorum/test/bench/load"
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // position waits until a member reports a position for request IDs, and returns it.

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/network"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 )
 
 // A member that resumes after a freeze still trusts its leader. The test holds its traffic, so it cannot catch up.

@@ -17,7 +17,7 @@ import (
 	clusterclient "github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/system/resolve"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A clientRoute is a way to reach the members of a routedCluster. Where it has a choice, it prefers the first member, which

@@ -25,9 +25,9 @@ import (
 	clusterclient "github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
+	"github.com/kvorum/kvorum/internal/testenv/program"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // recoveryGoal is how long a workload may stall with kvorum, by a route that leads to a working member.

@@ -25,7 +25,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/consensus/wal"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // These tests show that safeguards which have tests in their own packages are active in a server.

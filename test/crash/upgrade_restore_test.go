@@ -16,7 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // saveSnapshot saves a snapshot of the first member.

@@ -18,9 +18,9 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/internal/network"
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
+	"github.com/kvorum/kvorum/internal/testenv/network"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // lastFormat is the newest state format that the last release supports.

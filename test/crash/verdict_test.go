@@ -19,7 +19,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/network"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 )
 
 // verdictDelay is how long the verdict may lag behind a fault.

@@ -19,7 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	connections "github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // TestFailover_DelaysChangesBriefly changes a key 20 times a second while one of three members fails. A delay counts from

@@ -17,7 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/system/certificate"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // credential is one way in which a user authenticates.

@@ -23,7 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/health"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // newWitnessCluster returns two members that serve, and the witness.

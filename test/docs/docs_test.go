@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // A script is a block of shell and what it prints.

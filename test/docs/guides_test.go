@@ -17,8 +17,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // guides are the pages whose commands all run, on kvorum dev and with TLS and users.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/netaddr"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // An omission names commands by how they begin, and says why no test runs them.

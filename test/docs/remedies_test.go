@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // TestGuides_RestoreOnePrefix follows the section to which commands refer if a state is only in backups.

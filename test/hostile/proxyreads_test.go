@@ -16,9 +16,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // Concurrent large ranges arrive intact through a proxy. There are 16 of 100 MB each, and the proxy must

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // TestReads_DuringRestore reads all keys of a follower while it receives a

@@ -16,7 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // TestSingleRequests_StayWithinMemory sends small requests whose results are most of a member's memory.

@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/terminal"
 )
 
 func TestDestructiveCommands_AskOnlyIfEnabled(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestKeys_AcceptAnyBytes(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A keyedRequest is an HTTP request with an Idempotency-Key, and perhaps a conditional header.

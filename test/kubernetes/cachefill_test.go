@@ -20,8 +20,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 var objects = flag.Int("objects", 20_000, "how many config maps of 10 KB BenchmarkCacheFill stores")

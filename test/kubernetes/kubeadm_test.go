@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // node is a control plane with the static pod that kubeadm writes.

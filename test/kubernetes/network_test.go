@@ -9,7 +9,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // network has a loopback address for each pod and node, on which it can use the ports of the

@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // TestKubeAPIServer_CompactsWithTheDocumentedRole runs the commands in docs/reference/users.md.

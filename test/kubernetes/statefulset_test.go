@@ -20,8 +20,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 const podsMax = 5

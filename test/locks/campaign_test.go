@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/internal/network"
 )
 
 // The holder's processes ignore SIGTERM, and hold a lock of the kernel on a file. The next holder finds that

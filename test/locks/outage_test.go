@@ -6,8 +6,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // The store is replaced between two renewals, so the waiter sees no error.

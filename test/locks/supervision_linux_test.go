@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A situation is a way in which a supervising command is started.

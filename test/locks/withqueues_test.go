@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestUsers_ThroughProxy(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	connection "github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 	"github.com/kvorum/kvorum/internal/transport/tlsfiles"
-	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

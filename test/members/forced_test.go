@@ -10,8 +10,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestForceNewCluster_KeepsData(t *testing.T) {

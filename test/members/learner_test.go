@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // A member that replaces its disk is a learner at an address that all clients list.

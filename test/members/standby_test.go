@@ -21,8 +21,8 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestCutover_EndsNoWorkerOrWaitingLock(t *testing.T) {

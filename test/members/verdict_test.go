@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 type clusterResponse struct {

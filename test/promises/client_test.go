@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // TestClient runs one Go program on two machines of a cluster with this source's server. One machine still has the program as the

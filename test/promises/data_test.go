@@ -33,8 +33,8 @@ import (
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // TestData opens what earlier versions have stored in testdata/data, and compares the content with what each version returned

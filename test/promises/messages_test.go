@@ -22,9 +22,9 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/health"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/compat/process"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/process"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // sampleQuota is the flag with a quota of 3 GiB, which differs from the default.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // followerFile is the Go program that writes and reads the samples of the kind "caches".

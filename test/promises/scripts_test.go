@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // need requires programs in the PATH.

@@ -22,7 +22,7 @@ import (
 	_ "github.com/kvorum/kvorum/internal/protocol/electionpb"
 	_ "github.com/kvorum/kvorum/internal/protocol/followpb"
 	_ "github.com/kvorum/kvorum/internal/protocol/lockpb"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // routes are requests for the paths that docs/openapi.yaml does not describe.

@@ -16,9 +16,9 @@ import (
 
 	recipe "go.etcd.io/etcd/client/v3/experimental/recipes"
 
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // wire is a connection for a protocol of lines. The clients of kvorum, NATS and beanstalkd all use it, so that

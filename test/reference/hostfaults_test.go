@@ -23,7 +23,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/host"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // restartAs restarts a member with a changed program or command line. The next restart undoes the change.

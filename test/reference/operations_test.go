@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/kvorum/kvorum/test/internal/network"
+	"github.com/kvorum/kvorum/internal/testenv/network"
 )
 
 func (d *deployment) outliveTokens() { d.monitor.outlive(d.timing.token) }

@@ -17,8 +17,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/network"
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/network"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // firstValidity is the lifetime of the first client certificate. All clients must start within it.

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/internal/program"
 )
 
 // A power loss keeps any subset of the changes since the last sync, so the order of the system calls decides whether

@@ -13,9 +13,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/program"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestMachines_AreListedAndConfirmChanges(t *testing.T) {

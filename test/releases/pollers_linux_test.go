@@ -20,9 +20,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestFolder_TenThousandPollersCostNoRenewal(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestReleases_WorkInEachSetting(t *testing.T) {

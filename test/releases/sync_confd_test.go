@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/internal/program"
 )
 
 func TestSync_HonorsOrRejectsSettingsOfConfd(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/durable"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestSync_EmptiesAFileOnlyIfItsFolderWasEmptied(t *testing.T) {

@@ -76,6 +76,7 @@ var (
 
 type pkg struct {
 	ImportPath string
+	Name       string
 	Dir        string
 	Doc        string
 	GoFiles    []string
@@ -88,6 +89,10 @@ type pkg struct {
 
 // name is the path below the module, or "kvorum" for the module's own package.
 func (p pkg) name() string { return nameOf(p.ImportPath) }
+
+func (p pkg) isForTests() bool {
+	return matches("test...", p.name()) || matches("internal/testenv...", p.name())
+}
 
 func nameOf(path string) string {
 	if path == module {
@@ -104,7 +109,7 @@ var withProcessTests, withoutProcessTests = newListing(processTag), newListing("
 func newListing(tags string) listing {
 	return sync.OnceValues(func() ([]byte, error) {
 		list := exec.Command("go", "list", "-buildvcs=false", "-tags="+tags,
-			"-json=ImportPath,Dir,Doc,GoFiles,Imports,Deps,TestGoFiles,XTestGoFiles,TestImports,XTestImports", "./...")
+			"-json=ImportPath,Name,Dir,Doc,GoFiles,Imports,Deps,TestGoFiles,XTestGoFiles,TestImports,XTestImports", "./...")
 		list.Dir = root
 		list.Env = testenv.CallerEnviron()
 		return list.Output()
@@ -202,7 +207,7 @@ func forbidden(importer, imported string) string {
 func TestImports_PointDownwards(t *testing.T) {
 	lines := readTree(t)
 	for _, p := range packages(t) {
-		if matchesAny([]string{"examples...", "test...", "internal/testenv..."}, p.name()) {
+		if p.isForTests() || matches("examples...", p.name()) {
 			continue
 		}
 		if lines.lineOf(p.name()) == 0 {
@@ -223,7 +228,7 @@ func TestImports_Forbidden(t *testing.T) {
 				t.Errorf("%s must not import %s: %s", p.name(), imported, reason)
 			}
 		}
-		if matches("test...", p.name()) {
+		if p.isForTests() {
 			continue
 		}
 		for _, imported := range p.Imports {
@@ -329,6 +334,16 @@ func TestTests_AreIsolated(t *testing.T) {
 		exposed := slices.Contains(direct, "os/exec") || slices.ContainsFunc(linked, func(path string) bool { return slices.Contains(readVariables, path) })
 		if exposed && !slices.Contains(linked, module+"/internal/testenv") {
 			t.Errorf("the tests of %s depend on their caller's environment: import _ %q", p.name(), module+"/internal/testenv")
+		}
+	}
+}
+
+func TestPackages_AreInternalUnlessSupported(t *testing.T) {
+	for _, p := range packages(t) {
+		isImportable := p.Name != "main" && !slices.Contains(strings.Split(p.name(), "/"), "internal")
+		hasCode := slices.ContainsFunc(p.GoFiles, func(name string) bool { return name != "doc.go" })
+		if isImportable && hasCode && !slices.Contains([]string{"kvorum", "kvorumtest", "client"}, p.name()) {
+			t.Errorf("other programs can import %s: move it below internal", p.name())
 		}
 	}
 }

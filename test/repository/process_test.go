@@ -22,7 +22,7 @@ const (
 
 // TestProcessTests_HaveTheirTag keeps a plain "go test ./..." from linking and running process tests.
 func TestProcessTests_HaveTheirTag(t *testing.T) {
-	const builder = module + "/test/internal/program"
+	const builder = module + "/internal/testenv/program"
 	all := withoutProcessTests.packages(t)
 	builds := map[string]bool{builder: true} // by import path
 	for _, p := range all {

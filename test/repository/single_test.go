@@ -18,7 +18,7 @@ func TestSharedCode_HasOneCopy(t *testing.T) {
 		`desc = "`:           "internal/connect/kvstore/cancelreason.go",
 	}
 	for _, p := range packages(t) {
-		if strings.HasPrefix(p.name(), "test/") {
+		if p.isForTests() {
 			continue
 		}
 		for _, name := range p.GoFiles {

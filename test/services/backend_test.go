@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv/port"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/port"
 )
 
 // backendEnv makes the test binary an HTTP server on the address that it contains. The server exits at once on

@@ -16,9 +16,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // These tests print measurements. They fail only for wrong results, not for slow ones.

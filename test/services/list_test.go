@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // lists waits until a list of instances is want, in the form "n1:passing n2:failing".

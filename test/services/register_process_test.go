@@ -11,8 +11,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 const quickChecks = "--check-interval=50ms"

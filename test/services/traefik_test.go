@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestPrograms_TraefikReadsAppliedKeysLikeTheFile(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/internal/testenv/cputime"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/internal/testenv/linear"
 )
 
 // checkHistory checks that the clients' history is strictly serializable: there

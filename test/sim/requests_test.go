@@ -16,7 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
-	"github.com/kvorum/kvorum/test/linear"
+	"github.com/kvorum/kvorum/internal/testenv/linear"
 )
 
 // TestRequestIDSeeds adds clients that repeat increments and compare-and-swaps at random members, under all faults.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 func TestARM64(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // Repositories with an image named etcd. guest/node.sh gives the shipped image its names.

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/simhook"
-	"github.com/kvorum/kvorum/test/internal/harness/virtual"
+	"github.com/kvorum/kvorum/internal/testenv/harness/virtual"
 )
 
 const (

@@ -23,7 +23,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/internal/harness/virtual"
+	"github.com/kvorum/kvorum/internal/testenv/harness/virtual"
 )
 
 var (

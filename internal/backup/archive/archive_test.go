@@ -19,7 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
 )
 
 func must(t *testing.T, err error) {

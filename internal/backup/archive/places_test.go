@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
 )
 
 // TestMain lets a run fail if a client dials an address that is not of this machine: such requests go to a proxy.

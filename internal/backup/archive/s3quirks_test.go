@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
 )
 
 func TestBucket_ToleratesQuirksOfServers(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
 )
 
 // keyedBucket accepts one access key. Its clients have no credentials in the environment, and two files that do not

@@ -9,7 +9,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestBackup(t *testing.T) {

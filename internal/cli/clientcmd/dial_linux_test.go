@@ -7,8 +7,8 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/test/port"
-	"github.com/kvorum/kvorum/test/terminal"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
 )
 
 // Scripts start a server and use it without a pause. The server starts here only when

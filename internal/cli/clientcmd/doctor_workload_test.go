@@ -18,8 +18,8 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // doctorInterval is the time between runs of doctor while a finding takes seconds to appear.

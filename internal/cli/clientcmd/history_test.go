@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A configuration is changed by mistake, the mistake is found, and undone.

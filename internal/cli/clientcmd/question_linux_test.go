@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/test/terminal"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
 )
 
 // On a terminal, restore-prefix shows what it would change, and asks.

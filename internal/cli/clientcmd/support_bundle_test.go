@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // Secrets are in everything that a member knows. None of them is in a bundle, which a user with

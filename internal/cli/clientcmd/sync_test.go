@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 func TestSync_LogsTheRevisionOfAService(t *testing.T) {

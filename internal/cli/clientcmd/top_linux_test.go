@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/test/terminal"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
 )
 
 func TestTop_RefreshesATerminalAndRestoresIt(t *testing.T) {

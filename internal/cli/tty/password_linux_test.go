@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/test/terminal"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func echoes(t *testing.T, program *os.File) bool {

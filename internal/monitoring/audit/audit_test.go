@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func open(t *testing.T, o Options) *Log {

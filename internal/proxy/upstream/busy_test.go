@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // applying is a member whose reads wait while it is busy.

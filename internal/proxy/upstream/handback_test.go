@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // Put is served by the member whose ID is in the key. The others are cut off, although they pass health checks.

@@ -5,7 +5,7 @@ package api
 import (
 	"testing"
 
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // init lets TestGolden run against the etcd that the test flag -server names.

@@ -21,7 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/test/leak"
+	"github.com/kvorum/kvorum/internal/testenv/leak"
 )
 
 // idleWorkers wait for the next call.

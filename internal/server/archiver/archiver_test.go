@@ -19,9 +19,9 @@ import (
 	"github.com/kvorum/kvorum/internal/backup/etcdfile"
 	"github.com/kvorum/kvorum/internal/server/archiver"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/s3server"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 func must(t *testing.T, err error) {

@@ -17,7 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/server/archiver"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // run runs an archiver until the test ends.

@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // leader is a member that always leads, with a store that does not change.

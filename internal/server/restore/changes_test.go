@@ -11,9 +11,9 @@ import (
 	"github.com/kvorum/kvorum/internal/backup/archive"
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/s3server"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // awaitSaved waits until the newest backup and its changes contain a revision.

@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/s3server"
+	"github.com/kvorum/kvorum/internal/testenv/s3server"
 )
 
 // brokenResponse ends the connection after some bytes.

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // runOnce starts a single member on a directory, puts a key and stops it.

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/backup/archive"
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func backupFlags(to string, more ...string) []string {

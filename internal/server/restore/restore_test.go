@@ -21,7 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 func must(t testing.TB, err error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/restore"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // restoredUsers returns whether authentication is enabled after a restore, the names of the users, and the warning.

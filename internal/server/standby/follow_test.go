@@ -17,8 +17,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/followpb"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // start runs a cluster that follows another one.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 	"github.com/kvorum/kvorum/kvorumtest"
-	"github.com/kvorum/kvorum/test/wait"
 )
 
 // TestSource_RequestsHandBack checks that a follower asks for its calls to be handed back only if it has another endpoint.

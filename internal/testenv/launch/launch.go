@@ -12,7 +12,7 @@ import (
 	"time"
 
 	_ "github.com/kvorum/kvorum/internal/testenv" // processes inherit nothing from the caller of the tests
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // exitTimeout bounds an exit that takes no time on an idle machine.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/authority"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 )
 
 func TestCredentials_RevocationListClosesConnections(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/leak"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/leak"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 func TestMain(m *testing.M) { leak.Main(m) }

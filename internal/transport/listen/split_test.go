@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // splitPort splits a port that accepts clear text and TLS.

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/system/certificate"
-	"github.com/kvorum/kvorum/test/authority"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/kvorum/kvorum/internal/testenv/load"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
-	"github.com/kvorum/kvorum/test/bench/load"
 )
 
 // benchServer is an environment variable. If it is set, the test binary only runs a

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/leak"
+	"github.com/kvorum/kvorum/internal/testenv/leak"
 )
 
 func TestMain(m *testing.M) {

@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/system/certificate"
-	"github.com/kvorum/kvorum/test/authority"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
 )
 
 func write(t *testing.T, name, text string) string {

@@ -17,10 +17,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/testenv/authority"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
-	"github.com/kvorum/kvorum/test/authority"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // Options describe a cluster, and how the application reaches it. The zero value is one member without TLS.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // Must ends the test after an error.

@@ -16,8 +16,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/kvorum/kvorum/internal/protocol/followpb"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A Member is a server with data.

@@ -18,11 +18,11 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/internal/network"
-	"github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/network"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // serverAccount runs the servers of an unprivileged cluster.

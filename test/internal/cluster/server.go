@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A Server is what a member and a proxy have in common. It outlasts its restarts.

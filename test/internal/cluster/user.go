@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/test/internal/harness"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 )
 
 // Password is the password of every user.

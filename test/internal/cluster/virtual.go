@@ -21,9 +21,9 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/logging"
 	"github.com/kvorum/kvorum/internal/proxy"
 	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/testenv/harness/virtual"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/internal/transport/socket"
-	"github.com/kvorum/kvorum/test/internal/harness/virtual"
 )
 
 // Virtual runs a test on virtual time, once its cluster serves. The comment of package world lists what virtual time cannot

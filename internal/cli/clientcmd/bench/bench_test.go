@@ -14,7 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 func TestBench(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/test/terminal"
+	"github.com/kvorum/kvorum/internal/testenv/terminal"
 )
 
 // TestMain turns the test binary into a supervisor if it is called as "supervise SCRIPT". SIGUSR2

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/internal/testenv/process"
 )
 
 // TestProcess uses the real program. It is not parallel: between fork and exec, a child

@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/server"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestOutputs_RotatesFilesButNotLinks(t *testing.T) {

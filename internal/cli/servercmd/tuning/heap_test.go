@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 const burstVariable = "TEST_HEAP_BURST"

@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/consensus/peer"
 	"github.com/kvorum/kvorum/internal/server/consensus/replica"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // The log of a member that continues alone has entries that no other member has. If it acknowledged entries of another

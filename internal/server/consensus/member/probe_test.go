@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/health"
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestConfirm_PassesDuringALongApplyButNotAHungOne(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestScrub_SurvivesPowerLoss(t *testing.T) {

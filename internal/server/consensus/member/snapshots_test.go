@@ -19,7 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/storage/staging"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 const leaderID = 0xb

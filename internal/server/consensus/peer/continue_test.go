@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // cutSnapshots breaks the next connections that carry a snapshot, each after passing as many bytes.

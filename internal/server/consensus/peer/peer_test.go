@@ -21,8 +21,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/test/leak"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/leak"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 func TestMain(m *testing.M) { leak.Main(m) }

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/test/leak"
+	"github.com/kvorum/kvorum/internal/testenv/leak"
 )
 
 func TestMain(m *testing.M) { leak.Main(m) }

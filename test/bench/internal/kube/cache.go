@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // cache is the watch cache of one API server for one resource. It keeps no objects, only the revision that its watch

@@ -17,8 +17,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/test/bench/load"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/load"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // quietStore holds pods that never change, and logs the requests for them. Its revision is 7 for lists and 9 for

@@ -13,7 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/monitoring/histogram"
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // Result is the outcome of a Run. Latencies count from the time at which a request was due.

@@ -3,8 +3,6 @@
 //
 // concurrency.Session is not enough for that: its channel Done closes after the lease has expired, when another
 // client may already have taken over, and it stays open if the key is deleted.
-//
-// This package is not a supported API.
 package held
 
 import (

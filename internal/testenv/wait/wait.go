@@ -1,6 +1,4 @@
 // Package wait waits for conditions in tests.
-//
-// This package is not a supported API.
 package wait
 
 import (

@@ -6,8 +6,6 @@
 // There are two checks. Check uses porcupine, with a register for each key that
 // holds a value and a revision. Its time can grow exponentially. Order only
 // checks that revisions never decrease, for a history of any length.
-//
-// This package is not a supported API.
 package linear
 
 import (

@@ -1,6 +1,4 @@
 // Package cputime reads the CPU time that another process has used. It works only on Linux.
-//
-// This package is not a supported API.
 package cputime
 
 import (

@@ -1,6 +1,4 @@
 // Package authority issues and revokes certificates for tests.
-//
-// This package is not a supported API.
 package authority
 
 import (

@@ -1,6 +1,4 @@
 // Package leak detects goroutines that tests leave behind.
-//
-// This package is not a supported API.
 package leak
 
 import (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/system/pause"
-	"github.com/kvorum/kvorum/test/wait"
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
 // A Process is one run of a server: a *launch.Child, or a *virtual.Server.

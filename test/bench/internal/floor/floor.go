@@ -2,8 +2,6 @@
 // and CPU time show the cost of the client and of HTTP/2 alone, which limits
 // all results with a real server. Responses can be modified, to test package
 // load with errors and small windows.
-//
-// This package is not a supported API.
 package floor
 
 import (

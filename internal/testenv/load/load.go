@@ -9,8 +9,6 @@
 // overloaded one. With Options.Rate it is an open loop, like many independent clients.
 //
 // Every response is checked. A wrong one counts as an error, not for the rate.
-//
-// This package is not a supported API.
 package load
 
 import (

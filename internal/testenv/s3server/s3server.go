@@ -1,6 +1,4 @@
 // Package s3server runs an S3-compatible server for tests.
-//
-// This package is not a supported API.
 package s3server
 
 import (

@@ -1,7 +1,5 @@
 // Package peer puts values into other stores than etcd, in their own protocols. Like package load it is a
 // closed loop of many callers on few connections, and needs little CPU.
-//
-// This package is not a supported API.
 package peer
 
 import (
@@ -15,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/internal/testenv/load"
 )
 
 // Protocol encodes puts and decodes their responses, which arrive in the order of the puts.

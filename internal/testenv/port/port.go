@@ -1,6 +1,4 @@
 // Package port finds free addresses for the servers of tests.
-//
-// This package is not a supported API.
 package port
 
 import (

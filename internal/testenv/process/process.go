@@ -1,8 +1,6 @@
 // Package process runs servers for tests: kvorum built from this module, or the
 // binary that the test flag -server names. Both are started like etcd, with its
 // flags and its name.
-//
-// This package is not a supported API.
 package process
 
 import (
@@ -22,11 +20,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/harness"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
-	"github.com/kvorum/kvorum/test/internal/harness"
-	"github.com/kvorum/kvorum/test/internal/network"
-	"github.com/kvorum/kvorum/test/internal/program"
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/internal/testenv/network"
+	"github.com/kvorum/kvorum/internal/testenv/port"
+	"github.com/kvorum/kvorum/internal/testenv/program"
 )
 
 // Env is the environment variable with the default of -server.

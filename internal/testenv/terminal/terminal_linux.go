@@ -1,6 +1,4 @@
 // Package terminal opens pseudo-terminals for tests.
-//
-// This package is not a supported API.
 package terminal
 
 import (
