@@ -33,7 +33,7 @@ func TestPublish_RequiresACleanTaggedVersion(t *testing.T) {
 			t.Errorf("%q: got %v, want %q", tag, err, problem)
 		}
 	}
-	must(t, writeFile(filepath.Join(dir, "internal", "base", "build", "build.go"), []byte("const Release = \"v1.2.3\"\n")))
+	must(t, writeFile(filepath.Join(dir, "internal", "system", "buildinfo", "buildinfo.go"), []byte("const Release = \"v1.2.3\"\n")))
 	must(t, writeFile(filepath.Join(dir, "CHANGELOG.md"), []byte("## 1.2.3 (not yet released)\n")))
 	run("init", "--quiet")
 	run("add", ".")

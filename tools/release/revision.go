@@ -29,7 +29,7 @@ var releaseConstant = regexp.MustCompile(`(?m)^const Release = "(.*)"$`)
 // readRevision reads the last commit. The default version is the one in the source.
 func readRevision(source, version string) (revision, error) {
 	if version == "" {
-		name := filepath.Join(source, "internal", "base", "build", "build.go")
+		name := filepath.Join(source, "internal", "system", "buildinfo", "buildinfo.go")
 		text, err := os.ReadFile(name)
 		if err != nil {
 			return revision{}, err

@@ -28,8 +28,8 @@ func TestRevision_VersionInTheSource(t *testing.T) {
 	if r, err := readRevision(dir, ""); err == nil {
 		t.Errorf("a source without a version has %q", r.version)
 	}
-	text := "package build\n\nconst Release = \"v1.2.3\"\n"
-	if err := writeFile(filepath.Join(dir, "internal", "base", "build", "build.go"), []byte(text)); err != nil {
+	text := "package buildinfo\n\nconst Release = \"v1.2.3\"\n"
+	if err := writeFile(filepath.Join(dir, "internal", "system", "buildinfo", "buildinfo.go"), []byte(text)); err != nil {
 		t.Fatal(err)
 	}
 	git("tag", "v9.9.9")
