@@ -2,6 +2,7 @@ package queue
 
 import (
 	"bytes"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
@@ -203,6 +205,29 @@ func TestPut_RejectedRequestMaySucceedLaterWithItsID(t *testing.T) {
 		if got, _, err := c.module.Put(t.Context(), c.caller, name, job.encode(), id); got != (Added{ID: 2}) {
 			t.Errorf("%+v, %v", got, err)
 		}
+	})
+}
+
+// A late attempt may find that the key of its job is gone. Only the history then shows whether an earlier attempt has added the job.
+func TestJobSince_ReadsTheHistoryOrRejectsTheAttempt(t *testing.T) {
+	withRaces(t, func(t *testing.T, c client) {
+		want := func(key string, since, id int64, failure error) {
+			t.Helper()
+			if got, err := jobSince(t.Context(), c.caller.Store, key, since); got != id || !errors.Is(err, failure) {
+				t.Errorf("the key %q has held the job %d (%v), want %d (%v)", key, got, err, id, failure)
+			}
+		}
+		marked := c.store.Write(txn.Put("marker", nil, 0))
+		c.store.Write(txn.Put("added", []byte("7"), 0))
+		want("added", marked, 7, nil)
+
+		c.store.Write(txn.Delete("added"))
+		want("added", marked, 7, nil)
+		want("other", marked, 0, nil)
+
+		_, err := c.caller.Store.KV.Compact(t.Context(), &pb.CompactionRequest{Revision: c.store.Write(txn.Put("later", nil, 0))})
+		c.check(err)
+		want("added", marked, 0, errTooLate)
 	})
 }
 
