@@ -3,9 +3,7 @@ package main
 import (
 	"context"
 	"log"
-	"reflect"
-
-	"golang.org/x/sync/errgroup"
+	"slices"
 
 	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/test/bench/internal/users/driver"
@@ -36,7 +34,11 @@ func (c kvorumClient) Prepare(u driver.User) (func() error, error) {
 	case driver.Enqueue:
 		return enqueue, nil
 	case driver.Batch:
-		return c.batch(ctx, u, enqueue), nil
+		jobs := slices.Repeat([]client.NewJob{{Body: u.Value}}, driver.BatchJobs)
+		return func() error {
+			_, err := c.conn.EnqueueAll(ctx, u.Name, jobs)
+			return err
+		}, nil
 	case driver.Job:
 		go c.work(ctx, u.Name)
 		return func() error {
@@ -61,29 +63,5 @@ func (c kvorumClient) work(ctx context.Context, queue string) {
 	}, nil)
 	if err != nil {
 		log.Fatal(err)
-	}
-}
-
-// batch returns a call of EnqueueAll. It uses reflection, because the client of release 0.10.0 lacks that method. With that client,
-// the call enqueues its jobs concurrently.
-func (c kvorumClient) batch(ctx context.Context, u driver.User, enqueue func() error) func() error {
-	enqueueAll := reflect.ValueOf(c.conn).MethodByName("EnqueueAll")
-	if !enqueueAll.IsValid() {
-		return func() error {
-			var calls errgroup.Group
-			for range driver.BatchJobs {
-				calls.Go(enqueue)
-			}
-			return calls.Wait()
-		}
-	}
-	jobs := reflect.MakeSlice(enqueueAll.Type().In(2), driver.BatchJobs, driver.BatchJobs)
-	for i := range jobs.Len() {
-		jobs.Index(i).FieldByName("Body").SetBytes(u.Value)
-	}
-	return func() error {
-		results := enqueueAll.Call([]reflect.Value{reflect.ValueOf(ctx), reflect.ValueOf(u.Name), jobs})
-		err, _ := results[1].Interface().(error)
-		return err
 	}
 }
