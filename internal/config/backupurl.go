@@ -75,7 +75,7 @@ func BackupSchemeOf(location string) (BackupScheme, error) {
 	return "", fmt.Errorf("%.40q is not a supported backup destination: %s", scheme+"://", remedy)
 }
 
-// CheckBackupURL returns the error of SchemeOf.
+// CheckBackupURL returns an error unless a location is a directory or has a supported scheme.
 func CheckBackupURL(location string) error {
 	_, err := BackupSchemeOf(location)
 	return err

@@ -87,8 +87,7 @@ func TestEtcdctlThroughAProxy(t *testing.T) {
 	}
 }
 
-// ownDifferences are command lines that etcdctl rejects, with what package clientcmd prints for them. They
-// worked in version 0.1.0, so they must keep working.
+// ownDifferences are command lines that etcdctl rejects, with what package clientcmd prints for them.
 var ownDifferences = map[string]*regexp.Regexp{
 	`get "" --prefix --count-only`:         regexp.MustCompile(`^3\n$`),
 	`get "" --prefix --count-only -w json`: regexp.MustCompile(`"count":3\b`),

@@ -323,7 +323,7 @@ func TestLimited_LargeValues(t *testing.T) {
 	}
 }
 
-// Version 0.2.0 deletes these keys within the same memory.
+// The deletion fits into the memory, so no limit may reject it.
 func TestLimited_ManyKeysAreDeleted(t *testing.T) {
 	testenv.Campaign(t)
 	const keys = 600_000

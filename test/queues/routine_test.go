@@ -92,7 +92,7 @@ func TestQueue_LosesNoClaimWhenAProxyStops(t *testing.T) {
 	})
 }
 
-// Workers of version 0.9.0 send no request ID, and abandon a take as soon as its server fails a health check.
+// These workers send no request ID, and abandon a take as soon as its server fails a health check.
 func TestTake_WithoutAnIDLosesNoClaimWhenItsServerStops(t *testing.T) {
 	const workers, jobs = 8, 250
 	take := apiclient.Request{Method: http.MethodPost, Path: "queues/mail/take", Query: url.Values{"ttl": {"1h"}}, Idempotent: true}

@@ -62,7 +62,7 @@ var tenantNames = []string{directTenantName, proxyTenantName, httpTenantName, co
 type tenancy struct {
 	mu       sync.Mutex
 	usual    map[string]time.Duration // the longest time before the first step, by activity
-	waiting  map[string]time.Duration // when each job that has not run is due; 0 until its enqueue returns, and see addUntimedJob
+	waiting  map[string]time.Duration // when each job that has not run is due; 0 until its enqueue returns
 	released time.Duration            // when the last holder began to release the lock
 }
 

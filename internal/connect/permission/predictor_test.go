@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
-// narrowAuth shows only a grant on /c/. If it does not confirm that, it is a proxy of 0.9.0, which omits a wider one.
+// narrowAuth shows only a grant on /c/. Unless it confirms that, it may omit a wider one, as etcd's proxy may.
 type narrowAuth struct {
 	pb.AuthClient
 	confirms bool

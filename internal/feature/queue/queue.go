@@ -10,8 +10,7 @@
 //     queueplan.Claim.
 //  4. renew, Acknowledge and release (claim.go) are plain transactions.
 //
-// At etcd and below state format 11, there are no such commands. The host then calls add and assign itself, and runs the planner
-// (race.go).
+// etcd has no such commands. There, the host calls add and assign itself, and runs the planner (race.go).
 package queue
 
 import (

@@ -45,7 +45,8 @@ type Claim struct {
 // belong to only one command. So the commands get the IDs ID#0, ID#1 and so on, and the first one that claims a job ends the take. A
 // repetition, at any host, first sends the same sequence without a worker. It gets the recorded outcomes, and thereby the claim whose
 // response was lost. Its first new command claims nothing, but ends an earlier attempt that is still waiting, which finds that record at
-// its next claim. The sequence must have no gap, so a step below format 11, which leaves no record, does not use up its ID.
+// its next claim. The sequence must have no gap, so a step that the service rejects as unknown, which leaves no record, does not use
+// up its ID.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
 	q, arrived, step := m.queue(name), time.Now(), 0
 	for catchesUp := t.IsRepetition; catchesUp; {

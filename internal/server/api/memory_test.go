@@ -120,8 +120,8 @@ func TestRequestMemory_IsASetting(t *testing.T) {
 	}
 }
 
-// With 512 MiB, version 0.2.0 served these requests, and was within a tenth of exhausting the memory.
-func TestDefaultRequestMemory_AdmitsWhatEarlierReleasesServed(t *testing.T) {
+// A member with 512 MiB can serve these requests, although they come within a tenth of exhausting its memory.
+func TestDefaultRequestMemory_AdmitsWhatFitsIntoASmallMember(t *testing.T) {
 	const memory = 512 << 20
 	limit := host.MemberLimitsFor(memory, memory).OneRequest
 	text := New(Options{Requests: requests(func(r *config.Requests) { r.MemoryBytes = limit })}, newSequencer(t)).gate.Memory.TextLimit()

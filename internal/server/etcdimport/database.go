@@ -168,7 +168,7 @@ func fetchDatabase(ctx context.Context, peer peerClient, timeout time.Duration, 
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("the member cannot read its database, or runs an earlier version: %s", response.Status)
+		return fmt.Errorf("the member cannot read its database: %s", response.Status)
 	}
 	body := json.NewDecoder(io.LimitReader(response.Body, responseBytesMax))
 	db := &ownerDatabase{keys: func() (h keyHash, err error) {

@@ -40,10 +40,10 @@ func promoteCommand(a *cli.App) *cobra.Command {
 		Long: `Promote this standby cluster, so that it replaces the followed one.
 
 The command stops the writes there, waits for the last change, and then accepts writes here.
-The followed cluster keeps rejecting writes, and its data can still be read. kvorum 0.8
-and later also rejects lease renewals, and makes its clients reconnect. Stop etcd or an
-earlier kvorum as soon as the command returns: it keeps its clients and renews their
-leases, so after one TTL a lock can have a holder in each cluster.
+The followed cluster keeps rejecting writes, and its data can still be read. If it runs
+kvorum, it also rejects lease renewals, and makes its clients reconnect. If it runs etcd,
+stop it as soon as the command returns: etcd keeps its clients and renews their leases, so
+after one TTL a lock can have a holder in each cluster.
 
 With --force the followed cluster is not needed. Changes that have not been replicated
 are lost. As in a restore, the revision is bumped and the history is compacted, so that

@@ -30,7 +30,7 @@ func stagesCommand(a *cli.App) *cobra.Command {
 		Short: "Show, set or remove the stages in which each change of a folder is rolled out",
 		Long: `Give a folder stages of its own, in the syntax of "apply --stages". apply, the console and the HTTP
 route of releases then roll out each change of the folder in them, unless the caller gives others, or
-"none". Rollbacks stay immediate. Other commands, such as put, and versions before 0.10.0 write at once.
+"none". Rollbacks stay immediate. Other commands, such as put, write at once.
 
 The stages also cover the subfolders, except those with stages of their own, and those that had releases
 when the stages were first set. The command lists them.

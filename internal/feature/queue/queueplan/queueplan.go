@@ -1,5 +1,5 @@
-// Package queueplan has the keys of a queue, and the pure functions that plan the transactions which add and claim its jobs. From
-// format 11, the state machine runs them when it applies a command. Otherwise a member or proxy runs them, and the conditions of
+// Package queueplan has the keys of a queue, and the pure functions that plan the transactions which add and claim its jobs. The
+// state machine runs them when it applies a command. If the store is etcd, a proxy runs them instead, and the conditions of
 // the transactions detect its races with other hosts.
 //
 // All members must compute the same transaction, so the results of this package are part of the state format. They never change,
@@ -14,7 +14,7 @@
 //	delays/ID  on a lease: the job must not be taken yet. The value is empty, or the due time
 //	dead/ID    the Record, after the last attempt has failed
 //	ids/TEXT   on a lease: the ID of the job that was added with this idempotency key
-//	ids/       below format 11: a digest of the last job that had a request ID
+//	ids/       at etcd, and in data from before format 11: a digest of the last job that had a request ID
 //
 // A job is free if it has neither a claim nor a delay. So the death of a worker and the end of a delay need no code: a lease expires.
 //

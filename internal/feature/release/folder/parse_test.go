@@ -213,7 +213,7 @@ func TestDocument_ReplacesListsAsAWhole(t *testing.T) {
 	}
 }
 
-// Documents without lists delete nothing, as in 0.2.0.
+// Documents without lists delete nothing.
 func TestDocument_ReplacesOnlyWithAList(t *testing.T) {
 	for text, want := range map[string]bool{"l: []": true, "l:": false, "l: ''": false, "l: 1": false} {
 		if d, err := Parse([]byte(text), fileformat.YAML, Options{}); err != nil || d.Replaces("l/0") != want {

@@ -166,16 +166,16 @@ func TestFollow_ReturnsFromACandidateToTheKeysOfAnEarlierProcess(t *testing.T) {
 	})
 }
 
-func TestPolls_ExchangeVersionsWithEarlierMembers(t *testing.T) {
+func TestPolls_UseVersionsOfFiveFieldsWithAnOptionalDigest(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.store.Write(txn.Put("/c/a", nil, 0))
 		polls, p := poll.NewPolls(route.Host{}, 1<<20), poll.Poll{Machine: release.Machine{Name: "m"}}
 		r, err := polls.Do(t.Context(), f.shared(), p)
 		must(t, err)
 		version := r.Version
-		equal(t, strings.Count(version, "."), 4) // 0.6.0 rejects any other number of fields
+		equal(t, strings.Count(version, "."), 4) // 0.11.0 rejects any other number of fields
 
-		p.Version, p.Wait = "2.1.0.0.0", time.Minute // of 0.6.0
+		p.Version, p.Wait = "2.1.0.0.0", time.Minute // without a digest
 		began := time.Now()
 		r, err = polls.Do(t.Context(), f.shared(), p)
 		must(t, err)

@@ -14,8 +14,8 @@ import (
 )
 
 // A Publish may describe the run of its member, in a field that etcd's Member does not have. This works in every
-// format, because it is needed most while the format cannot be raised. Earlier versions ignore the field, so the
-// rows that it changes are not part of the checksum, and no outcome depends on them. A member may lack a run or
+// format, because a cluster's first Publish may precede the raises of the format. Old versions ignored the field,
+// so the rows that it changes are not part of the checksum, and no outcome depends on them. A member may lack a run or
 // have an outdated one, but every run that it has did take part in the cluster.
 
 // Run is one start of a member.
