@@ -55,7 +55,7 @@ func (p *Peers) newConnection(raw net.Conn, channel Channel, h *hello, dismissed
 		received: p.metrics.receivedBytes.With(hex(h.from)),
 		sent:     p.metrics.sentBytes.With(hex(h.from)),
 	}
-	c.mu.out.channel, c.mu.out.omitsEnds = channel, h.infersEnds
+	c.mu.out.channel = channel
 	c.in = newFrameReader(&timeoutReader{conn: c, dismissed: dismissed}, channel, p.o.MessageBytes)
 	return c
 }

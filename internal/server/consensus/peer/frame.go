@@ -56,8 +56,6 @@ type frameWriter struct {
 	number  uint32 // sequence number of the next frame
 	buf     []byte
 	at      int // start of the open frame
-
-	omitsEnds bool // omit From and To, which make up a third of most messages
 }
 
 // open starts a frame. Everything appended to buf until close is its payload.
@@ -88,10 +86,7 @@ func (w *frameWriter) addMessage(m *pb.Message, limit int) error {
 		w.abandon()
 		return err
 	}
-	if w.omitsEnds {
-		b = b[:len(w.buf)+len(withoutEnds(b[len(w.buf):]))]
-	}
-	w.buf = b
+	w.buf = b[:len(w.buf)+len(withoutEnds(b[len(w.buf):]))] // they would make up a third of most messages
 	w.close(frameMessage)
 	return nil
 }

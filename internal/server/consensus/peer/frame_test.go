@@ -119,7 +119,7 @@ func TestHello(t *testing.T) {
 	h := &hello{
 		min: 1, max: 3, channel: Calls, refusal: Removed, cluster: 1, from: 2, to: 3, incarnation: 4, attempt: 5,
 		membership: 6, server: "3.7.3", text: "gone", addresses: []string{"http://a", "http://b"},
-		keepsParts: true, decompresses: true, acceptsFiles: true,
+		acceptsFiles: true,
 	}
 	wire := h.append([]byte("before"))[len("before"):]
 	got, err := readHello(iotest.OneByteReader(bytes.NewReader(wire)))

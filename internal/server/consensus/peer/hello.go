@@ -46,9 +46,6 @@ type hello struct {
 	text         string // in a response: details of the refusal
 	addresses    []string
 	callsBack    bool   // the sender opens connections that the receiver requests
-	keepsParts   bool   // always set, for version 0.11.0: the sender continues interrupted snapshots
-	infersEnds   bool   // the sender accepts messages without From and To
-	decompresses bool   // always set, for version 0.11.0: the sender accepts compressed chunks of snapshots
 	acceptsFiles bool   // the sender accepts snapshots that contain files of the table
 	callback     uint64 // if not 0, the attempt number under which the receiver requested this connection
 	hasLeader    bool   // the sender follows a leader, or leads
@@ -60,11 +57,11 @@ func (h *hello) run() lineage.Run { return lineage.Run{Incarnation: h.incarnatio
 
 const (
 	callsBackFlag    = 1
-	keepsPartsFlag   = 2
 	hasLeaderFlag    = 4
-	infersEndsFlag   = 8
-	decompressesFlag = 16
 	acceptsFilesFlag = 32
+
+	// Version 0.11.0 requires these before it continues snapshots, omits From and To in messages, and compresses chunks.
+	constantFlags = 2 | 8 | 16
 )
 
 // Reason is why a member refuses or ends a connection.
@@ -217,21 +214,12 @@ func (h *hello) append(b []byte) []byte {
 	for _, a := range kept {
 		b = appendText(b, a)
 	}
-	var flags uint8
+	flags := uint8(constantFlags)
 	if h.callsBack {
 		flags |= callsBackFlag
 	}
-	if h.keepsParts {
-		flags |= keepsPartsFlag
-	}
-	if h.infersEnds {
-		flags |= infersEndsFlag
-	}
 	if h.acceptsFiles {
 		flags |= acceptsFilesFlag
-	}
-	if h.decompresses {
-		flags |= decompressesFlag
 	}
 	if h.hasLeader {
 		flags |= hasLeaderFlag
@@ -325,20 +313,14 @@ func parseHello(b []byte) (*hello, error) {
 		}
 		h.addresses = append(h.addresses, a)
 	}
-	if len(b) >= 1+8 { // absent in versions without callbacks
-		h.callsBack, h.callback = b[0]&callsBackFlag != 0, binary.BigEndian.Uint64(b[1:])
-		h.keepsParts = b[0]&keepsPartsFlag != 0
-		h.hasLeader = b[0]&hasLeaderFlag != 0
-		h.infersEnds = b[0]&infersEndsFlag != 0
-		h.decompresses = b[0]&decompressesFlag != 0
-		h.acceptsFiles = b[0]&acceptsFilesFlag != 0
-		b = b[1+8:]
-		if len(b) > 8 { // absent in versions without history IDs
-			encoded, _, _ := cutText(b[8:])
-			if l, err := lineage.Parse([]byte(encoded)); err == nil && len(l.Ancestors) <= 1 {
-				h.token, h.lineage = binary.BigEndian.Uint64(b), l
-			}
-		}
+	if len(b) <= 1+8+8 {
+		return nil, errHello
+	}
+	h.callsBack, h.hasLeader, h.acceptsFiles = b[0]&callsBackFlag != 0, b[0]&hasLeaderFlag != 0, b[0]&acceptsFilesFlag != 0
+	h.callback = binary.BigEndian.Uint64(b[1:])
+	encoded, _, _ := cutText(b[1+8+8:])
+	if l, err := lineage.Parse([]byte(encoded)); err == nil && len(l.Ancestors) <= 1 {
+		h.token, h.lineage = binary.BigEndian.Uint64(b[1+8:]), l
 	}
 	return h, nil
 }

@@ -682,8 +682,10 @@ func TestMessage_MustMatchItsConnection(t *testing.T) {
 			defer conn.Close()
 			h := hello{min: 1, max: 1, channel: Urgent, cluster: cluster, from: 1, to: 2, incarnation: 1, attempt: uint64(i + 1)}
 			out := frameWriter{channel: Urgent, buf: h.append(nil)}
-			l := newSender(&member{id: 2, p: &Peers{o: options().withDefaults(), metrics: newMetrics(nil)}}, Urgent)
-			l.encode(&out, m)
+			out.open() // addMessage would omit From and To
+			out.buf, err = proto.MarshalOptions{}.MarshalAppend(out.buf, m)
+			must(t, err)
+			out.close(frameMessage)
 			_, err = conn.Write(out.buf)
 			must(t, err)
 			_, err = readHello(conn)

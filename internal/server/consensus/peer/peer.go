@@ -450,9 +450,8 @@ func (p *Peers) hello(channel Channel, to uint64) hello {
 	h := hello{
 		min: versionMin, max: versionMax, channel: channel,
 		cluster: p.o.Cluster, from: p.o.ID, to: to, incarnation: p.o.Incarnation,
-		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks, infersEnds: true,
-		keepsParts: true, hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(),
-		decompresses: true, acceptsFiles: p.acceptsFiles,
+		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks,
+		hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(), acceptsFiles: p.acceptsFiles,
 	}
 	for _, m := range p.mu.membership.Members {
 		if m.ID == p.o.ID {
