@@ -19,16 +19,16 @@ jobs:
         command:
           - make vm
           - .ci/run programs && make compat FLAGS=-exhaustive
-          - .ci/run helm && make kubernetes
+          - .ci/run programs helm && make kubernetes
           - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES=./test/crash
           - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES=./test/reference
           - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES='./test/hostile ./test/locks ./test/queues ./test/sim'
           - .ci/run events
           - FUZZTIME=100000x .ci/run fuzz
           - make packages-reproduce
-          - make mutants
+          - .ci/run programs && make mutants
           - make campaign-tests FLAGS=-exhaustive PACKAGES=./test/world
-          - make race-all SHORT=
+          - .ci/run programs && make race-all SHORT=
     steps:
       - uses: actions/checkout@v7
         with:

@@ -29,9 +29,11 @@ func TestSwap_WithTheLastRelease(t *testing.T) {
 			if out, err := d.check(second); err != nil {
 				t.Errorf("import --check: %v\n%s", err, out)
 			}
-			d.run(programs[1], second)
+			d.start(second, programs[1]) // under a leader of the last release, this version serves only after the third swap
+			d.awaitHealthy(first)
 			d.write(first)
 			d.run(d.kvorum, d.members[2])
+			d.awaitHealthy(second)
 			d.verify(d.members)
 		})
 	}

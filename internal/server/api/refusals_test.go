@@ -553,6 +553,7 @@ func TestReadiness_FailsWhileClientsWait(t *testing.T) {
 	m := newMember(t, Options{})
 	m.set(func(s *sequencer) { s.mu.status.Recovery = make(chan struct{}) })
 	wantHTTP(t, m.url+"/readyz/linearizable_read", 503, "[-]linearizable_read failed: "+fault.Recovering.Text+"\n\n")
+	wantHTTP(t, m.url+"/health", 503, `{"health":"false","reason":"RANGE ERROR:`+fault.Recovering.Text+"\"}\n")
 	wantHTTP(t, m.url+"/livez", 200, "ok\n")
 }
 

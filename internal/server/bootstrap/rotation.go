@@ -131,10 +131,12 @@ func (s *Survey) ask(ctx context.Context, m memberInfo) (found Surveyed) {
 		one, cancel := context.WithTimeout(ctx, ownTimeout)
 		_, body, err := exchange(one, dial, address, http.MethodGet, rotationPath, nil)
 		cancel()
-		switch {
+		switch rejected, ok := errors.AsType[*statusError](err); {
 		case err == nil:
 			found.address, found.Err = address, json.Unmarshal(body, &found.RotationStatus)
 			return found
+		case ok && rejected.code == http.StatusNotFound:
+			err = errors.New("it does not get its certificates from the cluster's CA")
 		case errors.As(err, new(tls.RecordHeaderError)) && strings.HasPrefix(address, "http:"):
 			err = errClearText
 		default:

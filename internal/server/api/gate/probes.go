@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/memberinfo"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
@@ -27,6 +28,9 @@ func (p Probes) Read(ctx context.Context, linear bool) error {
 	view, err := p.view(ctx, linear)
 	if err == nil && linear { // liveness must not depend on the copy, which a restart would interrupt
 		err = p.gate.Admission.CheckCopied()
+	}
+	if err == nil && linear && p.Status().Recovery != nil {
+		err = fault.Recovering // the member has a quorum, but clients wait until the leader has raised the data format
 	}
 	if err == nil {
 		_, err = p.gate.Reads.Range(ctx, view, &pb.RangeRequest{Key: []byte{0}, Limit: 1})

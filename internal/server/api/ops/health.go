@@ -31,11 +31,7 @@ var (
 			return fault.ReplicaStale // the read would wait for its timeout
 		}
 		if m.Status().Leader != 0 {
-			err := m.Read(ctx, true)
-			if err == nil && m.Status().Recovery != nil {
-				return fault.Recovering // clients wait until the leader has raised the data format
-			}
-			return err
+			return m.Read(ctx, true)
 		}
 		ctx, cancel := context.WithTimeout(ctx, electionGrace)
 		defer cancel()
