@@ -19,8 +19,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv/floor"
 	"github.com/kvorum/kvorum/internal/testenv/program"
-	"github.com/kvorum/kvorum/test/bench/internal/floor"
 )
 
 // options are the flags.

@@ -25,7 +25,7 @@ func shopOf(c *clientv3.Client) publisher.Folder {
 }
 
 // addRelease publishes a release of /shop/ that adds a key.
-func addRelease(t *testing.T, c *clientv3.Client, name, message string, stages ...release.Stage) error {
+func addRelease(t *testing.T, c *clientv3.Client, name, message string, stages ...publisher.Stage) error {
 	now, err := c.Get(t.Context(), "/shop/")
 	if err == nil {
 		_, err = shopOf(c).Publish(t.Context(), publisher.Proposal{

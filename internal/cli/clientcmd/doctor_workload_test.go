@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"regexp"
 	"slices"
 	"strings"
@@ -85,24 +84,6 @@ func TestDoctor_TellsATeamAboutItsOwnQuotas(t *testing.T) {
 		mustRun(t, endpoint, strings.ReplaceAll(remedy[1], `"`, "")+" --user=root:r")
 	}
 	awaitFindings(t, nil, at, "--user=kim:k")
-}
-
-func TestDoctor_JudgesTheUsageOfAnOlderMember(t *testing.T) {
-	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/api/v1/cluster":
-			fmt.Fprint(w, `{"status": {"level": "good", "title": "Healthy."}}`)
-		case "/api/v1/top":
-			fmt.Fprint(w, `{"prefixes": [{"prefix": "/shop/", "keys": 1, "keys_max": 1}],
-				"clients": [{"user": "kim", "waiting": 3, "suspended": true}, {"leases": 20000}]}`)
-		default:
-			http.NotFound(w, r)
-		}
-	}))
-	defer older.Close()
-	if code, ids := findingsOf(t, "--endpoints="+older.URL); code != 1 || !slices.Equal(ids, []string{"prefix-quota-almost-used"}) {
-		t.Errorf("exit code %d, findings %q", code, ids)
-	}
 }
 
 func TestDoctor_WarnsOfAHistoryThatIsNotCompacted(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/test/bench/internal/floor"
+	"github.com/kvorum/kvorum/internal/testenv/floor"
 )
 
 // serve starts a responder for the duration of the test, and returns its address.
