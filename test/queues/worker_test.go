@@ -96,8 +96,9 @@ func TestDelay_EndsAtAStoredTime(t *testing.T) {
 			t.Fatalf("the delays are %v: %v", delays, err)
 		}
 		must(t, errorOf(c.Store().Put(within(t), string(delays.Kvs[0].Key), "2000-01-01T00:00:01.5Z", clientv3.WithIgnoreLease())))
-		c.Members[0].Kill()
-		c.Members[0].Restart()
+		leader := c.Leader() // only a new leader reads the stored times again
+		leader.Kill()
+		leader.Restart()
 		if done := workFor(t, c, 20*time.Second, 0, func(client.Job) bool { return true }); done != 1 {
 			t.Errorf("%d jobs are done", done)
 		}
