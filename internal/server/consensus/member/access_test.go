@@ -1,7 +1,6 @@
 package member
 
 import (
-	"context"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -20,13 +19,7 @@ func TestApply_EndsWatchesBeforeLaterEvents(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() {
-		ended, cancel := context.WithCancel(context.Background())
-		cancel()
-		if err := m.Run(ended); err != nil {
-			t.Error(err)
-		}
-	}()
+	defer func() { check(t, m.Close()) }() // the replica must not run, since the test applies entries in its place
 	apply := func(commands ...state.Command) {
 		t.Helper()
 		e := replica.Entry{Index: uint64(m.View().Index) + 1, Term: 1}

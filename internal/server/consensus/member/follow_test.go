@@ -1,7 +1,6 @@
 package member
 
 import (
-	"context"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -21,13 +20,7 @@ func TestApply_WatchersWaitForTheEndOfACopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() {
-		ended, cancel := context.WithCancel(context.Background())
-		cancel()
-		if err := m.Run(ended); err != nil {
-			t.Error(err)
-		}
-	}()
+	defer func() { check(t, m.Close()) }() // the replica must not run, since the test applies entries in its place
 	apply := func(q *commandpb.FollowRequest) {
 		t.Helper()
 		command, err := state.Command{Kind: state.FollowSource, Principal: state.Cluster, Request: q}.Append(nil)
