@@ -54,7 +54,7 @@ vet: bin/staticcheck ## format, vet and staticcheck
 vet-all: ## vet with the other build tags, and for macOS
 	$(GO) vet ./...
 	$(GO) vet -tags process,invariants $$(git grep -l '^//go:build.*invariants' -- '*.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
-	GOOS=darwin GOARCH=arm64 $(GO) vet -tags process -gcflags='all=-N -l -dwarf=false' $$($(GO) list ./... | grep -v /test/)
+	GOOS=darwin GOARCH=arm64 $(GO) vet -tags process -gcflags='all=-N -l -dwarf=false' $$($(GO) list ./... | grep -vE '/(test|testenv)/')
 
 tools-test:
 	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./clients ./fulltier ./internal/... ./release ./rename
