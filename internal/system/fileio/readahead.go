@@ -11,8 +11,8 @@ import (
 // windowMax is small enough for the processor's cache.
 const windowMax = 256 << 10
 
-// windows saves a scan of many small files an allocation for each: a tenth of the CPU time of a snapshot.
-var windows = sync.Pool{New: func() any { return new([windowMax]byte) }}
+// windowPool saves a scan of many small files an allocation for each: a tenth of the CPU time of a snapshot.
+var windowPool = sync.Pool{New: func() any { return new([windowMax]byte) }}
 
 // ReadAhead reads ahead while its caller reads in order. Its window doubles with each refill, so it reads at most about
 // twice as much as the caller needs. Other reads bypass the window and leave it intact.
@@ -45,7 +45,7 @@ func (r *ReadAhead) ReadAt(p []byte, offset int64) (int, error) {
 // Release lets other Readers reuse the window. The Reader remains usable.
 func (r *ReadAhead) Release() {
 	if r.window != nil {
-		windows.Put((*[windowMax]byte)(r.window[:windowMax]))
+		windowPool.Put((*[windowMax]byte)(r.window[:windowMax]))
 		r.window = nil
 	}
 }
@@ -58,7 +58,7 @@ func (r *ReadAhead) contains(offset int64, size int) bool {
 func (r *ReadAhead) fill(offset int64, size int) {
 	size = min(size, windowMax)
 	if r.window == nil {
-		r.window = windows.Get().(*[windowMax]byte)[:]
+		r.window = windowPool.Get().(*[windowMax]byte)[:]
 	}
 	n, _ := r.File.ReadAt(r.window[:size], offset)
 	r.start, r.window = offset, r.window[:n]
