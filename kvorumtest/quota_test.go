@@ -48,7 +48,7 @@ func rejected(t *testing.T, what string, err error, text string) {
 
 func TestQuota_AffectsOnlyItsPrefix(t *testing.T) {
 	t.Parallel()
-	cluster, ctx := kvorumtest.Start(t, 1, "--enable-v2=true"), within(t, 2*time.Minute)
+	cluster, ctx := kvorumtest.Start(t, 1, "--enable-v2=true", "--auto-compaction-when-full=false"), within(t, 2*time.Minute)
 	c, url := cluster.Client(), cluster.Endpoints()[0]
 	if out := command(t, url, "quota set /shop/ --bytes 10KiB --keys 100"); !strings.Contains(out, "compaction is off") {
 		t.Errorf("no warning: %s", out)

@@ -11,7 +11,7 @@ for dir in /var/lib/kvorum /var/lib/etcd; do # the second is in configurations o
 	[ -d "$dir" ] || install -d -m 0700 -o etcd -g "$(id -g etcd)" "$dir"
 done
 
-# A new installation compacts its history. These settings are not in the packaged file, because an upgrade replaces an
+# A new installation limits its history. This setting is not in the packaged file, because an upgrade replaces an
 # unmodified file, and would then delete the history of an existing cluster. Data or settings, even those of etcd, also
 # show that the installation is not new.
 conf=/etc/etcd/etcd.conf
@@ -20,9 +20,8 @@ configure: | 1:) # dpkg and rpm, unless they upgrade
 	if [ -f $conf ] && ! grep -q '^[[:space:]]*[A-Z]' $conf && [ -z "$(find /var/lib/kvorum/ /var/lib/etcd/ -mindepth 1 -maxdepth 1)" ]; then
 		cat >>$conf <<-CONF
 
-			# Keep three days of history for undo, or less if it would fill the quota. Use the same values on all members.
+			# Keep three days of history for undo, or less if it would fill the quota. Use the same value on all members.
 			ETCD_AUTO_COMPACTION_RETENTION="72h"
-			KVORUM_AUTO_COMPACTION_WHEN_FULL="true"
 		CONF
 		echo "This server keeps three days of history. If it joins a cluster that keeps more, edit $conf."
 	fi

@@ -21,8 +21,9 @@ Writes are accepted again within seconds. If the quota was reached, a larger --q
 An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
 
 const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
-A full queue accepts jobs again once workers have finished some. If the store is over half full, it also needs a compaction.
-Have root raise the quota, or delete keys below the prefix. Deleted keys and old values count toward its bytes until this is run:
+A full queue accepts jobs again once workers have finished some. If the store is over half full, finished jobs count too.
+Have root raise the quota, or delete keys below the prefix. Deleted keys and old values count toward its bytes for five minutes,
+or without --auto-compaction-when-full until this is run:
   ` + health.CompactCommand + `
 ` + health.CompactionCaveat + `
 If no prefix is near its quota, the store or a disk is full: kvorum doctor`

@@ -195,7 +195,7 @@ type Follow struct {
 type AutoCompaction struct {
 	Mode      string // "periodic" or "revision"
 	Retention string // as given
-	WhenFull  bool   // give up history instead of refusing writes
+	WhenFull  bool   // compact old history instead of refusing writes
 
 	Period    time.Duration // derived from Retention
 	Revisions int64         // derived from Retention

@@ -45,6 +45,9 @@ func (p *parser) derive(s *Server) error {
 	if s.Requests.MaxRequestBytes > requestBytesWarn {
 		p.note(slog.LevelWarn, "--max-request-bytes=%d allows requests that delay all others; at most %d is recommended", s.Requests.MaxRequestBytes, requestBytesWarn)
 	}
+	if s.EtcdLayout && !p.isGiven("auto-compaction-when-full") {
+		s.AutoCompaction.WhenFull = false
+	}
 	p.checkLog(s)
 	p.dropUnverifiableCertAuth(&s.ClientTLS, "")
 	p.dropUnverifiableCertAuth(&s.PeerTLS, "peer-")

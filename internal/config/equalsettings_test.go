@@ -29,7 +29,7 @@ func selectFrom(t *testing.T, flags ...string) (*Server, []EqualSetting, string)
 
 func TestVariables_ReproduceTheSettings(t *testing.T) {
 	member, all, warning := selectFrom(t, "--quota-backend-bytes=8GiB", "--election-timeout=2500", "--enable-v2=false",
-		"--auto-compaction-retention=72h", "--auto-compaction-when-full", "--audit-log=writes", "--backup-keep-age=30",
+		"--auto-compaction-retention=72h", "--auto-compaction-when-full=false", "--audit-log=writes", "--backup-keep-age=30",
 		"--backup-recipients=age1a,age1b", "--backup-interval=90m", `--backup-to=/mnt/it's "a" $b\ `+"`c`")
 	var file strings.Builder
 	for _, s := range all {
@@ -50,5 +50,17 @@ func TestSelect_OmitsDefaultsLocalSettingsAndPasswords(t *testing.T) {
 		"--backup-to=s3://bucket/a?endpoint=https://user:secret@s3.example.com")
 	if len(all) > 0 || !strings.Contains(warning, "--backup-to") {
 		t.Errorf("selected %v, with the warning %q", all, warning)
+	}
+}
+
+func TestAutoCompactionWhenFull_IsOffUnderEtcdsName(t *testing.T) {
+	for _, c := range []struct {
+		called, flag string
+		want         bool
+	}{{"kvorum", "--name=a", true}, {"etcd", "--name=a", false}, {"etcd", "--auto-compaction-when-full", true}} {
+		s, _, err := Parse([]string{"--data-dir=d", c.flag}, nil, c.called)
+		if err != nil || s.AutoCompaction.WhenFull != c.want {
+			t.Errorf("%s %s: %t, %v", c.called, c.flag, s.AutoCompaction.WhenFull, err)
+		}
 	}
 }

@@ -118,7 +118,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 func autopilotSettings(s *config.Server) leader.AutopilotSettings {
 	return leader.AutopilotSettings{
 		Off: !s.Autopilot, QuotaBytes: s.Requests.Quota(),
-		RequestBytesMax: s.Requests.MaxRequestBytes, GiveUpHistory: s.AutoCompaction.WhenFull,
+		RequestBytesMax: s.Requests.MaxRequestBytes, CompactsEarly: s.AutoCompaction.WhenFull,
 	}
 }
 

@@ -160,7 +160,7 @@ func TestChart(t *testing.T) {
 		k, install := tools{t, k.env}, helm("install")
 		install[slices.Index(install, chart)] = program.Source(t, program.Last().Commit) + "/deploy/helm/kvorum"
 		k.must("helm", install...)
-		k.wantCompaction("--auto-compaction-retention=72h --auto-compaction-when-full")
+		k.wantCompaction("--auto-compaction-retention=72h")
 		k.must("helm", "uninstall", "kvorum")
 	})
 
@@ -170,7 +170,7 @@ func TestChart(t *testing.T) {
 	k.must("kubectl", "get", "service/kvorum", "service/kvorum-members", "pdb/kvorum", "networkpolicy/kvorum")
 
 	// A new release keeps days of history. Other releases, and those that helm cannot see, keep an hour.
-	k.wantCompaction("--auto-compaction-retention=72h --auto-compaction-when-full")
+	k.wantCompaction("--auto-compaction-retention=72h")
 	k.wantCompaction("--auto-compaction-retention=0", "compaction.retention=0")
 	k.must("kubectl", "annotate", "statefulset/kvorum", "default-retention-")
 	k.wantCompaction("--auto-compaction-retention=1h")

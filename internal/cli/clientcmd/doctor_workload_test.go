@@ -99,11 +99,11 @@ func TestDoctor_WarnsOfAHistoryThatIsNotCompacted(t *testing.T) {
 		}
 		return "--endpoints=" + cluster.Endpoints()[0]
 	}
-	plain := fill()
+	plain := fill("--auto-compaction-when-full=false")
 	awaitFindings(t, []string{"history-fills-quota"}, plain)
 	_, out, _ := runCommand("kvorum", "", "doctor", plain)
 	remedy := regexp.MustCompile(`--auto-compaction[\w=-]+`).FindAllString(out, -1)
-	if len(remedy) != 2 {
+	if len(remedy) != 1 {
 		t.Fatalf("no remedy:\n%s", out)
 	}
 	if _, ids := findingsOf(t, fill(remedy...)); len(ids) > 0 {

@@ -99,7 +99,7 @@ func TestPut_StopsBeforeTheStoreIsFull(t *testing.T) {
 			t.Error(err)
 		}
 		c.check(full.acknowledge(full.take(Take{}, 1)))
-		for percent, warns := range map[int64]bool{49: false, 50: true} {
+		for percent, warns := range map[int64]bool{74: false, 75: true} {
 			if l, err := List(t.Context(), filled(percent).caller.Store, ListMax); err != nil || (l.Warning != "") != warns {
 				t.Errorf("at %d %%: %q, %v", percent, l.Warning, err)
 			}

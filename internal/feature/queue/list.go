@@ -52,7 +52,7 @@ func listVisible(ctx context.Context, host, caller kvstore.Store, user string, l
 
 // listOf returns up to limit of some queues, and skips those that the store's user may not read.
 func listOf(ctx context.Context, s kvstore.Store, names iter.Seq2[string, error], limit int) (Listing, error) {
-	l, total := Listing{Queues: []Info{}, Complete: true}, int64(0)
+	l := Listing{Queues: []Info{}, Complete: true}
 	for name, err := range names {
 		if err != nil {
 			return Listing{}, err
@@ -68,10 +68,10 @@ func listOf(ctx context.Context, s kvstore.Store, names iter.Seq2[string, error]
 			l.Complete = false
 			break
 		}
-		l.Queues, total = append(l.Queues, info), total+info.Total
+		l.Queues = append(l.Queues, info)
 	}
 	if len(l.Queues) > 0 {
-		l.Warning = warning(ctx, s, keysOf(l.Queues[0].Name), total)
+		l.Warning = warning(ctx, s)
 	}
 	return l, nil
 }

@@ -10,22 +10,24 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
-	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
-// Each job stays in the history of the store until that is compacted, which by default is never. A full store
-// would reject the writes of all its other users too, so queues stop earlier.
+// Each job stays in the history of the store until that is compacted. A full store would reject the writes of all its other users
+// too, so queues stop earlier, at keyspace.JobsPercent of its quota.
 const (
-	warnPercent   = 50 // percentage of the store's quota
-	rejectPercent = 80
+	warnPercent = 75 // a leader compacts old history before that, unless it is etcd or was told not to
 
-	// uncompactedJobsMax is the number of jobs from which a store that was never compacted causes a warning.
-	uncompactedJobsMax = 10_000
+	// compactionWait is how long jobs wait at the limit before they are rejected. A burst may have preceded that compaction.
+	compactionWait = 3 * time.Second
+
+	usageAgeMax = 100 * time.Millisecond
 )
 
-const compactAdvice = "finished jobs stay in the history until it is compacted; " +
-	"start the members with --auto-compaction-retention=1h, or with a larger --quota-backend-bytes"
+const compactAdvice = "finished jobs stay in the history for five minutes, or without --auto-compaction-when-full until it is " +
+	"compacted; delete keys, or raise --quota-backend-bytes"
 
 // usage is the size of the store and its quota, both 0 if they are unknown.
 type usage struct{ used, quota int64 }
@@ -40,7 +42,7 @@ func (u usage) reaches(percent int64) bool { return u.quota > 0 && u.used >= u.q
 // explain returns the text of both the warning and the rejection.
 func (u usage) explain() string {
 	return fmt.Sprintf("the store uses %s of its quota of %s, and queues accept no jobs above %d %%: %s",
-		humanize.IBytes(uint64(u.used)), humanize.IBytes(uint64(u.quota)), rejectPercent, compactAdvice)
+		humanize.IBytes(uint64(u.used)), humanize.IBytes(uint64(u.quota)), keyspace.JobsPercent, compactAdvice)
 }
 
 // space caches the usage for puts.
@@ -48,32 +50,41 @@ type space struct {
 	mu    wake.LongMutex
 	usage usage
 	read  time.Time
+	since time.Time // when the store was first seen at the limit; zero if it is below
 }
 
 // check returns an error if the store is too full for more jobs.
 func (p *space) check(ctx context.Context, s kvstore.Store) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.read) > 100*time.Millisecond {
-		p.usage, p.read = usageOf(ctx, s), time.Now()
+	for {
+		u, since := p.current(ctx, s)
+		switch {
+		case since.IsZero():
+			return nil
+		case time.Since(since) >= compactionWait || !pause.For(ctx, usageAgeMax):
+			return kvstore.Errorf(http.StatusInsufficientStorage, "%s", u.explain())
+		}
 	}
-	if !p.usage.reaches(rejectPercent) {
-		return nil
-	}
-	return kvstore.Errorf(http.StatusInsufficientStorage, "%s", p.usage.explain())
 }
 
-// warning returns a text if queues that have had a number of jobs are going to fill the store.
-func warning(ctx context.Context, s kvstore.Store, k queueplan.Keys, jobs int64) string {
+func (p *space) current(ctx context.Context, s kvstore.Store) (_ usage, since time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if age := time.Since(p.read); age >= usageAgeMax {
+		p.usage, p.read = usageOf(ctx, s), time.Now()
+		switch {
+		case !p.usage.reaches(keyspace.JobsPercent):
+			p.since = time.Time{}
+		case p.since.IsZero() || age > time.Minute: // the store may have been below the limit meanwhile
+			p.since = p.read
+		}
+	}
+	return p.usage, p.since
+}
+
+// warning returns a text if queues are about to reject jobs.
+func warning(ctx context.Context, s kvstore.Store) string {
 	if u := usageOf(ctx, s); u.reaches(warnPercent) {
 		return u.explain()
 	}
-	if jobs < uncompactedJobsMax {
-		return ""
-	}
-	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(k.Last()), Revision: 1})
-	if err != nil { // usually because the revision is compacted
-		return ""
-	}
-	return fmt.Sprintf("the store has never been compacted, and queues have had %d jobs: %s", jobs, compactAdvice)
+	return ""
 }

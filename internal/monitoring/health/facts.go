@@ -30,6 +30,9 @@ type Facts struct {
 	Quota    int64 `json:"quota,omitempty"`     // storage quota in bytes; negative: none; 0: unknown
 	DiskFull bool  `json:"disk_full,omitempty"` // the disk is almost full
 
+	// DiskSpare is how many more bytes the member can store before its disk is almost full. It may be negative.
+	DiskSpare *int64 `json:"disk_spare,omitempty"`
+
 	// DiskMissing is the space, in bytes, for lack of which the member has suspended its work in the cluster.
 	DiskMissing int64 `json:"disk_missing,omitempty"`
 

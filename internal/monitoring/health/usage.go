@@ -37,6 +37,8 @@ type Usage struct {
 	Clients         []ClientUsage // without suspended users
 	Prefixes        []PrefixUsage
 
+	FinishedJobsCount bool // see QueueHistoryCounts
+
 	// Large has the largest prefixes of several levels, all counted at one time. It is needed only if AlmostFull.
 	Large []PrefixUsage
 }
@@ -69,12 +71,13 @@ type PrefixUsage struct {
 	Prefix                        string
 	Keys, KeysMax                 int64
 	Bytes, HistoryBytes, BytesMax int64
+	OldBytes                      int64      // the part of HistoryBytes that does not count towards the quota
 	Sender                        ClientName // the client that has sent the most bytes; zero: unknown
 	OfQueues                      bool       // the history consists of finished jobs; see QueueHistoryCounts
 }
 
 // QueueHistoryCounts reports whether finished jobs count towards the quota of their queue when it gets new ones, in a store
-// that uses some bytes of its storage quota. They must count well before the store is so full that all queues reject jobs.
+// that uses some bytes of its storage quota, without its old history. They must count well before the store is so full that all queues reject jobs.
 func QueueHistoryCounts(used, quota int64) bool { return quota > 0 && used >= quota/2 }
 
 func (u Usage) findings() (all []Todo) {
@@ -141,9 +144,9 @@ func (p PrefixUsage) describe() string {
 func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	var raise string
 	remedy, commands := "Delete keys, or have root raise the quota.", []string{"kvorum quota list"}
-	charged, historyIsFree := p.Bytes, p.OfQueues && !QueueHistoryCounts(u.Bytes, u.BytesMax)
+	charged, historyIsFree := p.Bytes-p.OldBytes, p.OfQueues && !u.FinishedJobsCount
 	if historyIsFree {
-		charged -= p.HistoryBytes
+		charged = p.Bytes - p.HistoryBytes
 	}
 	if reaches(charged, p.BytesMax, teamQuotaSoon) {
 		bytes := 2 * max(charged, p.BytesMax)
@@ -154,7 +157,7 @@ func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 		if historyIsFree {
 			remedy = "Finish or delete jobs, or have root raise the quota."
 		} else {
-			remedy = "Delete keys and then compact the history, or have root raise the quota. " + CompactionCaveat
+			remedy = "Delete keys, or have root raise the quota. A compaction frees their bytes at once. " + CompactionCaveat
 			commands = append(commands, CompactCommand)
 		}
 	}

@@ -238,8 +238,8 @@ func (w Workload) aboutHistory() []Todo {
 		ID: "history-fills-quota", Level: Hint, Attention: true,
 		Title: "The history will fill the storage quota " + within(time.Duration(left)),
 		Text: fmt.Sprintf("Old versions of keys use %s of %s, and automatic compaction is off. At the quota, writes are "+
-			"rejected. Restart the members one at a time with --auto-compaction-retention=72h and "+
-			"--auto-compaction-when-full, which keep three days of history, or less if space runs out.",
+			"rejected. Restart the members one at a time with --auto-compaction-when-full and the autopilot, "+
+			"which compact old history when its space is needed.",
 			showBytes(h.Bytes), showBytes(w.Usage.BytesMax)),
 		Commands: []string{"kvorum top --by prefix --sort history"}, Page: "usage", PageTitle: "Show the usage",
 	}}

@@ -20,6 +20,10 @@ const (
 // nameBytesMax is more than the length of any valid name.
 const nameBytesMax = 256
 
+// JobsPercent is the share of the storage quota, in percent, from which queues accept no jobs. That leaves room for the other
+// users of the store.
+const JobsPercent = 80
+
 // QueuePrefix returns the prefix of a queue's keys.
 func QueuePrefix(name string) string { return Queues + name + "/" }
 

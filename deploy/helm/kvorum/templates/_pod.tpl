@@ -40,12 +40,7 @@ spec:
         - --listen-metrics-urls=http://0.0.0.0:2381
         - {{ concat $serviceNames .Values.tls.extraNames | join "," | printf "--host-whitelist=%s" | quote }}
         - --auto-compaction-mode={{ .Values.compaction.mode }}
-        {{- $retention := include "kvorum.text" .Values.compaction.retention }}
-        {{- $default := include "kvorum.defaultRetention" . }}
-        - --auto-compaction-retention={{ $retention | default $default }}
-        {{- if and (not $retention) (ne $default "1h") }}
-        - --auto-compaction-when-full
-        {{- end }}
+        - --auto-compaction-retention={{ include "kvorum.text" .Values.compaction.retention | default (include "kvorum.defaultRetention" .) }}
         - --quota-backend-bytes={{ include "kvorum.text" .Values.quota }}
         {{- if .Values.auth.enabled }}
         - --initial-root-password-file=/etc/kvorum/root-password

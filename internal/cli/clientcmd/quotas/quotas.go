@@ -229,7 +229,7 @@ func (l list) warn(cmd *cobra.Command) {
 	}
 	if limitsBytes && !l.AutoCompaction {
 		cmd.PrintErrln("Warning: automatic compaction is off. History counts toward the quota, and deleting keys " +
-			"does not free it. Start all members with --auto-compaction-retention, such as 1h.")
+			"does not free it. Start all members with --auto-compaction-when-full.")
 	}
 	if reached {
 		cmd.PrintErrln("Warning: the prefix has already reached this quota.")

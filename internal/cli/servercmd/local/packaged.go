@@ -126,8 +126,8 @@ func (j Join) PackagedCommand() string {
 		words = append(words, "KVORUM_REPLICA=true")
 	}
 	words = append(words, `"KVORUM_JOIN=`+j.Address+`"`, `"KVORUM_JOIN_TOKEN=`+j.Token+`"`)
-	// A new installation enables compaction, so these two are needed even with their defaults.
-	for _, s := range config.ChangedEqualSettings(j.Settings, "auto-compaction-retention", "auto-compaction-when-full") {
+	// A new installation sets a retention, so that is needed even with its default.
+	for _, s := range config.ChangedEqualSettings(j.Settings, "auto-compaction-retention") {
 		words = append(words, shell.Quote(s.Variable()))
 	}
 	return strings.Join(words, " ") + " >>" + packagedConfig + " && systemctl enable kvorum && systemctl restart kvorum"

@@ -68,7 +68,7 @@ func (ws *Writes) admit(ctx context.Context, w *Write) error {
 	if err := ws.awaitWindow(ctx, w); err != nil {
 		return err
 	}
-	if err := ws.checkSpace(w); err != nil {
+	if err := ws.checkSpace(ctx, w); err != nil {
 		return err
 	}
 	if err := ws.permit(ctx, w); err != nil {
@@ -197,7 +197,7 @@ func (ws *Writes) awaitWindow(ctx context.Context, w *Write) error {
 }
 
 // checkSpace rejects a write that an alarm forbids, and compares it with the free disk space and the storage quota.
-func (ws *Writes) checkSpace(w *Write) error {
+func (ws *Writes) checkSpace(ctx context.Context, w *Write) error {
 	if w.command.Kind.Class() == state.Repairs {
 		return nil
 	}
@@ -211,7 +211,16 @@ func (ws *Writes) checkSpace(w *Write) error {
 	case noRoom:
 		return fault.NoSpace
 	}
-	switch ws.space.roomFor(adds, ws.limiter.Requests().Quota()) {
+	quota := ws.limiter.Requests().Quota()
+	room := ws.space.roomFor(adds, quota)
+	if room == noRoom && w.mayWait {
+		ws.space.awaitCompaction(ctx, adds, quota, ws.limiter.timeout/2)
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		room = ws.space.roomFor(adds, quota)
+	}
+	switch room {
 	case reservedRoom:
 		return ws.reject(w, quotaUnderWay)
 	case noRoom:
@@ -260,8 +269,12 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 		check = (*state.View).CheckQuotaWithReserve
 	}
 	err := ws.auth.confirm(ctx, func() error { return check(ws.backend.View(), w.command) })
-	if err == nil && ws.space.countsQueueHistory(ws.limiter.Requests().Quota(), byWorker) {
-		err = ws.backend.View().CheckQuotaWithHistory(w.command)
+	total, _ := ws.backend.Size()
+	if quota := ws.limiter.Requests().Quota(); err == nil && countsQueueHistory(total, quota, byWorker) {
+		// Measuring the old history is expensive, so it is left out only before a refusal.
+		if refusal := ws.backend.View().CheckQuotaWithHistory(w.command); refusal != nil && countsQueueHistory(ws.space.recentSize(), quota, byWorker) {
+			err = refusal
+		}
 	}
 	switch fault.Of(err) {
 	case prefixQuota.fault:

@@ -1,14 +1,17 @@
 package gate
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/monitoring/health"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // space keeps writes within the storage quota, and rejects those that an alarm forbids.
@@ -70,10 +73,26 @@ func (s *space) roomFor(adds, quota int64) room {
 	return enoughRoom
 }
 
-// countsQueueHistory reports whether finished jobs count towards the quota of their queue. Workers are stopped last, at 90 %
-// of the storage quota, because they drain the queue.
-func (s *space) countsQueueHistory(quota int64, byWorker bool) bool {
+// awaitCompaction waits for up to a timeout until a write fits into the storage quota, if only old history is in its way. The leader
+// compacts that within about a second.
+func (s *space) awaitCompaction(ctx context.Context, adds, quota int64, timeout time.Duration) {
+	const interval = 20 * time.Millisecond
+	pause.Until(ctx, interval, timeout, func() bool {
+		total, _ := s.backend.Size()
+		return total+adds < quota || s.recentSize()+adds >= quota
+	})
+}
+
+// recentSize returns the size of the store without its old history. It may take time for each key.
+func (s *space) recentSize() int64 {
+	old := s.backend.View().OldBytes() // first, so that a concurrent sweep cannot make the result too high
 	total, _ := s.backend.Size()
+	return total - old
+}
+
+// countsQueueHistory reports whether finished jobs count towards the quota of their queue in a store of some size. Workers are stopped last, at 90 %
+// of the storage quota, because they drain the queue.
+func countsQueueHistory(total, quota int64, byWorker bool) bool {
 	if byWorker {
 		return quota > 0 && total >= quota/10*9
 	}

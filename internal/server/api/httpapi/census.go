@@ -94,7 +94,7 @@ func countPrefixes(ctx context.Context, view *state.View) (usage.Report, error) 
 	}
 	for _, q := range view.Quotas() {
 		if state.TopLevel(q.Prefix) != q.Prefix {
-			add(q.Prefix, view.QuotaUsage(q.Prefix))
+			add(q.Prefix, view.StoredUsage(q.Prefix))
 		}
 	}
 

@@ -21,7 +21,7 @@ func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
 		Alarms: []health.Alarm{}, Autopilot: []health.Plan[health.ID]{},
 		Space:   health.Space{Used: total, Free: total - used, GrowthPerDay: mon.samples.growth()},
 		Clients: health.Clients{Leases: view.LeaseCount()},
-		Auth:    view.Users().Enabled(), TLS: r.TLS != nil, AutoCompaction: compactsAtAll(mon.options.Settings()),
+		Auth:    view.Users().Enabled(), TLS: r.TLS != nil, AutoCompaction: compacts(mon.options.Settings()),
 	}
 	if mon.options.Name != "" {
 		c.Name = &mon.options.Name

@@ -39,7 +39,14 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 	if lifetime := mon.gate.IDs.Lifetime(); lifetime < requestid.Retention {
 		w.ShortKeyLifetime = lifetime
 	}
-	w.PrefixQuotas, w.UserQuotas = quotas{mon.member}.visibleQuotas(view, access).Usage()
+	visible := quotas{mon.member}.visibleQuotas(view, access)
+	w.PrefixQuotas, w.UserQuotas = visible.Usage()
+	w.Usage.FinishedJobsCount = visible.FinishedJobsCount
+	for i := range w.Usage.Prefixes {
+		if p := &w.Usage.Prefixes[i]; p.BytesMax > 0 {
+			p.OldBytes = max(0, view.StoredUsage(p.Prefix).Bytes-view.QuotaUsage(p.Prefix).Bytes)
+		}
+	}
 	addServices(&w, mon.options.Services.All(), access)
 	reports, err := read(mon.member, r, (*reader).reports)
 	if err != nil {
@@ -97,7 +104,7 @@ func recentSetback(view *state.View, now time.Time) (*health.Setback, error) {
 
 // uncompactedHistory returns nil if the history is compacted automatically, or has not been counted yet.
 func (mon *monitor) uncompactedHistory(ctx context.Context, view *state.View, diskBytes int64) (*health.History, error) {
-	if compactsAtAll(mon.options.Settings()) {
+	if compacts(mon.options.Settings()) {
 		return nil, nil
 	}
 	counted := mon.census.result(ctx)

@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/monitoring/health"
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -23,11 +24,10 @@ type quotas struct{ *member }
 
 // quotasOf returns the quotas of the prefixes and users that are selected.
 func (qs quotas) quotasOf(view *state.View, prefix, user func(string) bool) *apiclient.Quotas {
-	total, _ := qs.backend.Size()
 	list := &apiclient.Quotas{
 		Prefixes: []apiclient.PrefixQuota{}, Users: []apiclient.UserQuota{},
 		Auth: view.Users().Enabled(), AutoCompaction: compacts(qs.options.Settings()),
-		FinishedJobsCount: health.QueueHistoryCounts(total, qs.gate.Requests().Quota()),
+		FinishedJobsCount: qs.finishedJobsCount(view),
 	}
 	for _, q := range view.Quotas() {
 		if prefix(q.Prefix) {
@@ -60,8 +60,17 @@ func (qs quotas) quotasOf(view *state.View, prefix, user func(string) bool) *api
 	return list
 }
 
-// compacts reports whether the settings of a member enable automatic compaction.
-func compacts(settings []apiclient.Setting) bool {
+// finishedJobsCount reports whether the recent history of queues counts towards their quotas.
+func (qs quotas) finishedJobsCount(view *state.View) bool {
+	total, _ := qs.backend.Size()
+	quota := qs.gate.Requests().Quota()
+	ofQueues := func(q state.Quota) bool { return keyspace.InQueues(q.Prefix) }
+	return slices.ContainsFunc(view.Quotas(), ofQueues) &&
+		health.QueueHistoryCounts(total, quota) && health.QueueHistoryCounts(total-view.OldBytes(), quota)
+}
+
+// hasRetention reports whether the settings of a member limit its history.
+func hasRetention(settings []apiclient.Setting) bool {
 	return slices.ContainsFunc(settings, func(s apiclient.Setting) bool {
 		value := fmt.Sprint(s.Value)
 		number, _ := strconv.ParseFloat(value, 64)
@@ -70,14 +79,14 @@ func compacts(settings []apiclient.Setting) bool {
 	})
 }
 
-// compactsAtAll is like compacts, but also counts the compaction of a store that is almost full.
-func compactsAtAll(settings []apiclient.Setting) bool {
+// compacts reports whether a member compacts its history periodically, or when the store fills up.
+func compacts(settings []apiclient.Setting) bool {
 	enabled := func(name string) bool {
 		return slices.ContainsFunc(settings, func(s apiclient.Setting) bool {
 			return s.Name == name && fmt.Sprint(s.Value) == "true"
 		})
 	}
-	return compacts(settings) || (enabled("auto-compaction-when-full") && enabled("autopilot"))
+	return hasRetention(settings) || (enabled("auto-compaction-when-full") && enabled("autopilot"))
 }
 
 func (qs quotas) listQuotas(r *request) (*apiclient.Quotas, error) {

@@ -35,7 +35,7 @@ type AutopilotSettings struct {
 	Off             bool
 	QuotaBytes      int64 // storage quota; negative: no quota
 	RequestBytesMax int64 // size of the largest request
-	GiveUpHistory   bool  // compact history early instead of refusing writes at the quota
+	CompactsEarly   bool  // compact old history instead of refusing writes
 }
 
 // Action is something that the autopilot does. It is also the kind of the event that records it.
@@ -46,9 +46,9 @@ const (
 	Promote    Action = "promote-spare"
 	MoveLeader Action = "move-leader"
 	ClearAlarm Action = "clear-alarm"
-	GiveUp     Action = "compact-early"
 
-	// RefuseWrites is recorded as an event, but never announced as a Plan.
+	// These are recorded as events, but never announced as a Plan.
+	CompactEarly Action = "compact-early"
 	RefuseWrites Action = "refuse-writes"
 
 	// RaiseFormat appears only in a Plan, which says why Upgrade cannot raise the data format.

@@ -2,7 +2,6 @@ package leader
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,39 +9,44 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // Space raises the NOSPACE alarm before the members stop because their disks are full, and clears it once there
-// is space again. If the operator has chosen that, it compacts history early, before writes are refused.
+// is space again. It compacts old history before writes are refused.
 type Space struct {
 	*Autopilot
-	Size     func() int64 // returns the size of the store in bytes
-	Compacts bool         // enables early compaction regardless of AutopilotSettings.GiveUpHistory
+	Size  func() int64 // returns the size of the store in bytes
+	Swept func() state.Revision
 
 	// Quota returns a member's quota and store size in bytes; quota is 0 if unknown. Quotas may differ between members,
 	// for example while an operator raises them.
 	Quota func(ctx context.Context, id state.MemberID) (quota, size int64)
 
-	// FullDisks returns the voters whose disks are almost full, if the cluster would lose its quorum without them.
-	// urgent is false if the quorum depends on them only because other voters are unreachable. The alarm then waits for
-	// returnTime, since those voters may be restarting.
-	FullDisks func(ctx context.Context) (full []state.MemberID, urgent bool)
+	Disks func(ctx context.Context) Disks
 
 	// Wake causes a check before the next periodic one. It may be nil.
 	Wake <-chan struct{}
 }
 
+// Disks describes the free space of the voters.
+type Disks struct {
+	// Full lists the voters whose disks are almost full, if the cluster would lose its quorum without them. Urgent is false if the
+	// quorum depends on them only because other voters are unreachable. The alarm then waits for returnTime, since those voters
+	// may be restarting.
+	Full   []state.MemberID
+	Urgent bool
+
+	// Spare is how many more bytes a quorum can store before its disks are almost full. It may be negative; nil: unknown.
+	Spare *int64
+}
+
 const (
 	spaceInterval = time.Second
-	keptHistory   = 5 * time.Minute  // minimum history, which reconnecting watchers, backups and followers need
-	giveUpPause   = 10 * time.Second // time between compactions during an alarm, for each to free its space
 	returnTime    = 30 * time.Second // time within which a restarted voter usually responds again
 
 	// Fractions of the quota.
-	nearlyFull = 0.95 // usage at which early compaction begins
-	growthStep = 0.01 // growth that triggers the next early compaction
+	nearlyFull = 0.95 // usage that explains an alarm whose cause is not stored
 	clearUsage = 0.90 // usage below which an alarm is cleared, unless the quota is small
 )
 
@@ -53,32 +57,14 @@ func clearBelow(quota, requestMax int64) int64 {
 	return max(quota/2, min(usual, quota-2*requestMax))
 }
 
-// pressure tracks the size of the store between early compactions.
-type pressure struct {
-	next float64 // fraction of the quota that triggers the next compaction
-	last time.Time
-}
-
-// observe reports whether to compact early now. Compaction may free little space, so it is repeated only after the
-// store has grown by growthStep. While writes are refused, it is repeated after each giveUpPause: writes matter more
-// than history.
-func (p *pressure) observe(now time.Time, used float64, refusing bool) bool {
-	due := used >= max(p.next, nearlyFull) || (refusing && now.Sub(p.last) >= giveUpPause)
-	if due {
-		p.next, p.last = used+growthStep, now
-	}
-	p.next = min(p.next, used+growthStep)
-	return due
-}
-
 // diskAlarm is the member ID of the alarm for full disks. Quota alarms name the member that has
 // reached its quota.
 const diskAlarm state.MemberID = 0
 
 // watchDisks raises the alarm before too many members stop because their disks are full, and clears it when there is space. since
 // is when the disks were first seen full, or zero.
-func (s Space) watchDisks(ctx context.Context, term state.Term, since *time.Time) (plan string) {
-	full, urgent := s.FullDisks(ctx)
+func (s Space) watchDisks(ctx context.Context, term state.Term, disks Disks, since *time.Time) (plan string) {
+	full, urgent := disks.Full, disks.Urgent
 	switch {
 	case len(full) == 0:
 		*since = time.Time{}
@@ -121,7 +107,6 @@ func (s Space) alarm(ctx context.Context, term state.Term, action pb.AlarmReques
 
 // Run is the task that watches the size of the store.
 func (s Space) Run(ctx context.Context, term state.Term) error {
-	var p pressure
 	var fullSince time.Time
 	wasFull := false // the store was nearly full during the alarm; used if the alarm's cause is not stored
 	return s.everyOrWhen(ctx, spaceInterval, s.Wake, func() {
@@ -131,13 +116,14 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 		if quota > 0 {
 			used = float64(size) / float64(quota)
 		}
-		plan := s.watchDisks(ctx, term, &fullSince)
+		disks := s.Disks(ctx)
+		plan := s.watchDisks(ctx, term, disks, &fullSince)
 		view := s.View()
 		alarms := view.Alarms(pb.AlarmType_NOSPACE)
 		wasFull = len(alarms) > 0 && (wasFull || used >= nearlyFull)
 
 		var ended []*pb.AlarmMember
-		refusing := false
+		limits := limitsOf(settings)
 		for _, a := range alarms {
 			// Never clear an alarm that a client may have raised, perhaps to stop writes deliberately.
 			cause := view.AlarmCause(a)
@@ -150,7 +136,7 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 				limit, size = own, max(size, its)
 			}
 			if limit > 0 && size >= clearBelow(limit, settings.RequestBytesMax) {
-				refusing = true
+				limits = []int64{clearBelow(limit, settings.RequestBytesMax)}
 				plan = fmt.Sprintf("The NOSPACE alarm is cleared once less than %.0f %% of the quota is used; it is %.0f %%",
 					100*float64(clearBelow(limit, settings.RequestBytesMax))/float64(limit), 100*float64(size)/float64(limit))
 				continue
@@ -162,17 +148,11 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 			s.clear(ctx, term, ended, used)
 		}
 
-		history := ""
-		if (settings.GiveUpHistory || s.Compacts) && quota > 0 {
-			if p.observe(s.Clock.Now(), used, refusing) {
-				s.compact(ctx, term, used)
-			}
-			if next := max(p.next, nearlyFull); next < 1 && used >= clearUsage {
-				history = fmt.Sprintf("Half of the history is compacted once %.0f %% of the quota is used; it is %.0f %%", 100*next, 100*used)
-			}
+		if disks.Spare != nil {
+			limits = append(limits, size+*disks.Spare)
 		}
-		s.plan(GiveUp, 0, history)
-	}, ClearAlarm, GiveUp)
+		s.compactEarly(ctx, term, size, limits)
+	}, ClearAlarm)
 }
 
 func (s Space) clear(ctx context.Context, term state.Term, alarms []*pb.AlarmMember, used float64) {
@@ -183,22 +163,5 @@ func (s Space) clear(ctx context.Context, term state.Term, alarms []*pb.AlarmMem
 	}
 	if !s.View().Alarmed(pb.AlarmType_NOSPACE) {
 		s.did(ctx, term, ClearAlarm, "Writes are accepted again", fmt.Sprintf("%.0f %% of the quota is used.", 100*used))
-	}
-}
-
-// compact removes the older half of the history, but nothing younger than keptHistory.
-func (s Space) compact(ctx context.Context, term state.Term, used float64) {
-	view := s.View()
-	recent, err := revisionOlderThan(view, s.Clock.Now(), keptHistory)
-	from := max(view.Compacted, 0)
-	at := min(recent, from+(view.Revision-from+1)/2)
-	if err == nil && at > max(from, 1) {
-		err = s.Propose(ctx, state.Command{Kind: state.Compact, Term: term, Request: &pb.CompactionRequest{Revision: int64(at)}})
-		if err == nil {
-			s.did(ctx, term, GiveUp, "History is given up earlier", fmt.Sprintf("%.0f %% of the quota is used. The history begins at revision %d now.", 100*used, at))
-		}
-	}
-	if err != nil && ctx.Err() == nil && !errors.Is(err, fault.Compacted) {
-		s.Log.Warn("autopilot: could not compact the history", "error", err)
 	}
 }

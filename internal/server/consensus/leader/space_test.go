@@ -10,35 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
-
-func TestPressure(t *testing.T) {
-	var p pressure
-	now := time.Unix(1e9, 0)
-	for i, step := range []struct {
-		used     int // percent of the quota
-		refusing bool
-		want     bool
-	}{
-		{50, false, false},
-		{94, false, false},
-		{95, false, true},
-		{95, false, false}, // giving up history has not helped: there is little
-		{96, false, true},
-		{60, false, false},
-		{95, false, true},
-		{94, true, false}, // the versions are still being removed
-	} {
-		if got := p.observe(now, float64(step.used)/100, step.refusing); got != step.want {
-			t.Errorf("step %d: %v", i, got)
-		}
-	}
-	if !p.observe(now.Add(giveUpPause), 0.94, true) {
-		t.Error("writes are refused, but history is kept")
-	}
-}
 
 func TestClearBelow(t *testing.T) {
 	for _, test := range []struct{ quota, request, want int64 }{
@@ -58,6 +31,7 @@ type spaceTest struct {
 	size      atomic.Int64
 	diskFull  atomic.Bool // of the only member
 	missing   atomic.Bool // it would not matter if others answered
+	spare     *int64
 	autopilot *Autopilot
 }
 
@@ -69,14 +43,14 @@ func (s *spaceTest) run(t *testing.T, settings AutopilotSettings) (stop func()) 
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	quota := func(context.Context, state.MemberID) (quota, size int64) { return 0, 0 }
-	full := func(context.Context) ([]state.MemberID, bool) {
+	disks := func(context.Context) Disks {
 		if s.diskFull.Load() {
-			return []state.MemberID{1}, !s.missing.Load()
+			return Disks{Full: []state.MemberID{1}, Urgent: !s.missing.Load()}
 		}
-		return nil, false
+		return Disks{Spare: s.spare}
 	}
 	go func() {
-		ended <- Space{Autopilot: s.autopilot, Size: s.size.Load, Quota: quota, FullDisks: full}.Run(ctx, s.term)
+		ended <- Space{Autopilot: s.autopilot, Size: s.size.Load, Swept: s.machine.Swept, Quota: quota, Disks: disks}.Run(ctx, s.term)
 	}()
 	return func() { cancel(); <-ended }
 }
@@ -92,54 +66,6 @@ func (s *spaceTest) do(t *testing.T, command state.Command) {
 	if err := s.propose(t.Context(), command); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func (s *spaceTest) write(t *testing.T, n int) {
-	t.Helper()
-	for range n {
-		s.do(t, state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("k")}})
-	}
-	time.Sleep(time.Millisecond)
-	s.do(t, state.Command{Kind: state.Timestamp, Request: &commandpb.TimestampRequest{Time: time.Now().UnixMilli()}})
-}
-
-// Nothing shortens the history unless the operator has chosen that.
-func TestSpace_KeepsHistory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &spaceTest{cluster: newCluster(t, 1)}
-		s.raiseFormat()
-		compactedAt := func(used int64, want state.Revision) {
-			t.Helper()
-			s.size.Store(used)
-			time.Sleep(1500 * time.Millisecond)
-			if at := s.machine.View().Compacted; at != want {
-				t.Errorf("compacted at %d, want %d", at, want)
-			}
-		}
-		s.write(t, 99)
-		time.Sleep(keptHistory)
-		s.write(t, 100)
-
-		stop := s.run(t, AutopilotSettings{QuotaBytes: 1000})
-		for _, used := range []int64{800, 880, 950, 999, 1100} {
-			compactedAt(used, -1)
-		}
-		stop()
-
-		stop = s.run(t, AutopilotSettings{QuotaBytes: 1000, GiveUpHistory: true})
-		compactedAt(940, -1)
-		if plans := s.autopilot.Plans(); len(plans) != 1 {
-			t.Errorf("plans: %v", plans)
-		}
-		compactedAt(960, 100)
-		compactedAt(999, 100) // the rest is recent
-		s.autopilot.Set(AutopilotSettings{QuotaBytes: 1000, GiveUpHistory: true, Off: true})
-		time.Sleep(keptHistory)
-		s.write(t, 1)
-		compactedAt(500, 100)
-		compactedAt(990, 100)
-		stop()
-	})
 }
 
 // The cause of an alarm is known after a change of leader, and what ends it is space.

@@ -44,6 +44,7 @@ type disks struct {
 
 	// The results of the last measurement.
 	full, critical atomic.Bool
+	spare          atomic.Int64 // free space above the level at which a full disk has recovered
 
 	backlog backlog
 	needed  atomic.Int64 // the room at which a suspended member resumes; 0: it is not suspended
@@ -121,12 +122,14 @@ func (d *disks) measure() (free int64) {
 // assess returns the room, given the usage of each disk and what entries will still take of it. It records whether a
 // disk is full or critical.
 func (d *disks) assess(table diskUsage, tableOwed int64, log diskUsage, logOwed int64) (room int64) {
-	room, full, critical := int64(unlimitedBytes), false, false
+	room, spare, full, critical := int64(unlimitedBytes), int64(unlimitedBytes), false, false
 	include := func(disk diskUsage, owed int64) {
 		room = min(room, disk.free-owed)
 		critical = critical || disk.free-owed < min(disk.fullBelow/2, criticalBytes)
+		recovered := disk.fullBelow + disk.fullBelow/2 // higher, so that the alarm does not flap
+		spare = min(spare, disk.free-recovered)
 		if d.full.Load() {
-			disk.fullBelow += disk.fullBelow / 2 // so that the alarm does not flap
+			disk.fullBelow = recovered
 		}
 		full = full || disk.free < disk.fullBelow
 	}
@@ -134,6 +137,7 @@ func (d *disks) assess(table diskUsage, tableOwed int64, log diskUsage, logOwed 
 	include(log, logOwed)
 	d.full.Store(full || critical)
 	d.critical.Store(critical)
+	d.spare.Store(spare)
 	return room
 }
 

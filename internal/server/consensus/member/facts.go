@@ -46,7 +46,7 @@ func (fs *facts) brief() health.Facts {
 		Term: s.Term, Committed: s.Commit, Total: total, Used: used,
 		Watchers: fs.hub.Watchers(), Events: fs.hub.Events(), Writes: fs.metrics.puts.Value() + fs.metrics.deletes.Value(),
 		Syncs: &health.Syncs{Count: syncs, Seconds: seconds}, DiskFull: fs.disks.full.Load(),
-		DiskMissing: fs.disks.missingBytes(), Restoring: fs.restoring(),
+		DiskSpare: new(fs.disks.spare.Load()), DiskMissing: fs.disks.missingBytes(), Restoring: fs.restoring(),
 		Spare: fs.spare, Priority: fs.priority, Quota: fs.settings().QuotaBytes,
 		HoldsFormat: fs.hold.holds(), InheritsHold: inheritsHold(fs.view()),
 		Progress: fs.progress.current(), History: fs.view().Lineage.ID,

@@ -21,7 +21,7 @@ func (m *Member) leaderTasks() []leader.Task {
 		Reachable: func(id state.MemberID) bool { return !m.reachableSince(id).IsZero() },
 	}
 	space := leader.Space{
-		Autopilot: m.autopilot, Quota: m.survey.quota, FullDisks: m.survey.fullDisks, Wake: m.disks.alarm.incoming.pending,
+		Autopilot: m.autopilot, Quota: m.survey.quota, Disks: m.survey.disks, Swept: m.machine.Swept, Wake: m.disks.alarm.incoming.pending,
 		Size: func() int64 { total, _ := m.machine.Size(); return total },
 	}
 	replacement := leader.Replacement{

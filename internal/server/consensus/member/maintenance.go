@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/server/consensus/leader"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
@@ -126,4 +128,16 @@ func (t *maintenance) reclaim(ctx context.Context, threshold int64) error {
 		return nil
 	}
 	return err
+}
+
+// ageHistory tells the state machine which history is old, until ctx ends. None is unless the leader would compact it early.
+func (t *maintenance) ageHistory(ctx context.Context, settings func() leader.AutopilotSettings) {
+	var age leader.HistoryAge
+	for running := true; running; running = pause.For(ctx, time.Second) {
+		if s := settings(); s.Off || !s.CompactsEarly {
+			t.machine.SetOldHistory(0)
+		} else if upto, err := age.OldUpto(t.view(), time.Now()); err == nil { // the table reports its own damage
+			t.machine.SetOldHistory(upto)
+		}
+	}
 }

@@ -73,6 +73,7 @@ func (m *Member) run(ctx context.Context) error {
 	g.Go(func() error { m.storage.verifyTable(ctx); return nil })
 	g.Go(func() error { return m.maintenance.sweep(ctx) })
 	g.Go(func() error { return m.maintenance.flush(ctx) })
+	g.Go(func() error { m.maintenance.ageHistory(ctx, m.autopilot.Settings); return nil })
 	g.Go(func() error { m.maintenance.dropRecent(ctx, m.storage.recentAge); return nil })
 	g.Go(func() error { m.scrubber.Run(ctx); return nil })
 	g.Go(func() error { return m.membership.awaitRemoval(ctx) })

@@ -83,18 +83,37 @@ func (s survey) quota(ctx context.Context, id state.MemberID) (quota, size int64
 	return f.Quota, f.Total
 }
 
-// fullDisks returns the voters whose disks are almost full, unless the remaining healthy voters form a majority. now
-// means that the alarm must not wait: there would be no majority even if all other voters were healthy, or a member has
-// reported that its disk is about to run out.
-func (s survey) fullDisks(ctx context.Context) (full []state.MemberID, now bool) {
+// disks asks the voters for their free space.
+func (s survey) disks(ctx context.Context) leader.Disks {
 	view, status := s.view(), s.replica.Status()
 	caughtUp := func(id state.MemberID) bool { return s.caughtUp(view, status, id) }
 	critical := s.facts.disks.alarm.incoming.critical.Swap(false)
-	full, now = judgeFullDisks(view.Members(), s.facts.askAll(ctx, view), caughtUp)
-	return full, now || critical
+	facts := s.facts.askAll(ctx, view)
+	full, now := judgeFullDisks(view.Members(), facts, caughtUp)
+	return leader.Disks{Full: full, Urgent: now || critical, Spare: spareOfQuorum(view.Members(), facts)}
 }
 
-// judgeFullDisks is fullDisks for given members and their facts.
+// spareOfQuorum returns leader.Disks.Spare, judging by the voters that have reported theirs. If they are fewer than a quorum, each is needed.
+func spareOfQuorum(members []state.Member, facts []health.Facts) *int64 {
+	var spare []int64
+	voters := 0
+	for i, one := range members {
+		if one.Learner {
+			continue
+		}
+		voters++
+		if facts[i].DiskSpare != nil {
+			spare = append(spare, *facts[i].DiskSpare)
+		}
+	}
+	if len(spare) == 0 {
+		return nil
+	}
+	slices.Sort(spare)
+	return &spare[max(0, len(spare)-(voters/2+1))]
+}
+
+// judgeFullDisks returns Full and Urgent of leader.Disks.
 func judgeFullDisks(members []state.Member, facts []health.Facts, caughtUp func(state.MemberID) bool) (full []state.MemberID, now bool) {
 	voters, well := 0, 0
 	for i, one := range members {

@@ -66,7 +66,9 @@ type Machine struct {
 	// Owned by the caller of Apply.
 	broken error // if set, nothing is applied any more
 
-	sweeping sync.Mutex // held by Sweep, while a meter starts, and by Restore while it replaces the table
+	oldHistory atomic.Int64 // see SetOldHistory
+
+	sweeping sync.Mutex // held by Sweep, while a meter starts or history is measured, and by Restore while it replaces the table
 }
 
 // core is the part of a state machine that Restore replaces.

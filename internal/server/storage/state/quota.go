@@ -31,7 +31,7 @@ const quotasMax = 10_000
 // Quota limits the keys with a prefix. A limit of 0 is none.
 type Quota struct {
 	Prefix string
-	Bytes  int64 // includes history, except in queues
+	Bytes  int64 // includes recent history, except in queues
 	Keys   int64
 }
 
@@ -262,7 +262,7 @@ func (g *growth) add(v *View, key []byte, valueBytes int) {
 type quotaMode int
 
 const (
-	withoutBlocking quotaMode = iota // all history counts, and a prefix whose usage is not known yet does not fit
+	withoutBlocking quotaMode = iota // the history of queues counts, and a prefix whose usage is not known yet does not fit
 	exactly
 	withReserve // see CheckQuotaWithReserve
 	withHistory // see CheckQuotaWithHistory
@@ -275,7 +275,11 @@ func (g growth) fits(v *View, mode quotaMode) bool {
 		if mode == withoutBlocking && !meter.Ready() {
 			return false
 		}
-		used := v.metered(meter)
+		enough := int64(math.MaxInt64)
+		if mode == withHistory || (mode != withoutBlocking && !keyspace.InQueues(limit.Prefix)) {
+			enough = limit.Bytes - adds.Bytes
+		}
+		used := v.charged(i, enough)
 		if mode == exactly || mode == withReserve {
 			used.Bytes = keyspace.ChargedBytes(limit.Prefix, used.Bytes, used.HistoryBytes)
 		}

@@ -20,13 +20,40 @@ type PrefixUsage struct {
 	Usage
 }
 
-// QuotaUsage returns the usage of a prefix that has a quota. The first call for a prefix takes time for each of its
+// StoredUsage returns the usage of a prefix that has a quota. The first call for a prefix takes time for each of its
 // versions, later ones almost none.
-func (v *View) QuotaUsage(prefix string) Usage {
+func (v *View) StoredUsage(prefix string) Usage {
 	if i := v.quotas.index(prefix); i >= 0 {
 		return v.metered(v.quotas.meters[i])
 	}
 	return Usage{}
+}
+
+// QuotaUsage is StoredUsage without the old history, which does not count towards the quota.
+func (v *View) QuotaUsage(prefix string) Usage {
+	if i := v.quotas.index(prefix); i >= 0 {
+		return v.charged(i, v.quotas.limits[i].Bytes/2)
+	}
+	return Usage{}
+}
+
+// charged returns the usage of a quota without old history. Measuring that takes time for each key, so an earlier result is used
+// while the usage stays within some bytes with it.
+func (v *View) charged(quota int, enough int64) Usage {
+	m, upto := v.quotas.meters[quota], v.OldHistory()
+	u := v.metered(m)
+	if upto == 0 {
+		return u
+	}
+	if old := m.OldBytes(); v.quotas.limits[quota].Bytes > 0 && u.HistoryBytes > old && u.Bytes-old > enough {
+		v.machine.sweeping.Lock()
+		v.core.keys.MeasureOld(m, upto)
+		u = v.keys.Metered(m)
+		v.machine.sweeping.Unlock()
+	}
+	old := min(m.OldBytes(), u.HistoryBytes)
+	u.Bytes, u.HistoryBytes = u.Bytes-old, u.HistoryBytes-old
+	return u
 }
 
 func (v *View) metered(m *mvcc.Meter) Usage {

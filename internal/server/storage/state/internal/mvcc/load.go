@@ -111,6 +111,7 @@ func (l *loader) finish() {
 	w.tree.build(l.records, (*record).exists)
 	for _, r := range l.records {
 		head := r.head.Load()
+		l.store.live.Add(liveBytes(head))
 		if head.deleted || l.store.undo.hasPrev(head) {
 			r.marks.Or(markDirty)
 			w.dirty = append(w.dirty, r)

@@ -22,6 +22,7 @@ type Meter struct {
 	running     atomic.Bool // the writer and sweeps update the sizes
 	ready       atomic.Bool // the sizes include the versions from before that
 	bytes, live atomic.Int64
+	old         oldHistory
 }
 
 // Ready reports whether the meter has been started.
@@ -92,6 +93,9 @@ func (s *Store) Start(m *Meter) {
 	})
 	m.ready.Store(true)
 }
+
+// OldBytes returns the result of the last Store.MeasureOld, without what sweeps have removed since.
+func (m *Meter) OldBytes() int64 { return m.old.load() }
 
 // Metered returns the usage of the prefix of a meter that is ready. The sizes may be newer than the view.
 func (v View) Metered(m *Meter) Usage {

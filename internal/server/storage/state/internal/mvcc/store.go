@@ -39,7 +39,9 @@ type Store struct {
 	floor       atomic.Int64                // versions below this revision may be missing
 	cachedBytes atomic.Int64                // size of the pairs in memory
 	bytes       atomic.Int64                // size of the rows
-	swept       atomic.Int64                // compacted revision of the last sweep that has finished
+	live        atomic.Int64                // size of the rows of current keys
+	old         oldHistory
+	swept       atomic.Int64 // compacted revision of the last sweep that has finished
 	options     Options
 
 	// Protected by the lock. A Writer holds it for a batch, a sweep for short moments.

@@ -163,6 +163,7 @@ func (s *Store) collectRows(budget int) int {
 		sw.rows = append(sw.rows, sweptRow{v.at(), uint32(v.bytes()), v.single})
 		if meter != nil {
 			meter.bytes.Add(-v.bytes())
+			meter.old.bytes.Add(-v.bytes())
 		}
 		v = s.undo.cut(v)
 	}
@@ -212,6 +213,7 @@ func (s *Store) deleteRows(budget int) error {
 		return err
 	}
 	s.bytes.Add(-bytes)
+	s.old.bytes.Add(-bytes)
 	s.removed.Add(uint64(before - len(sw.rows)))
 	if done {
 		s.swept.Store(int64(sw.target))

@@ -307,15 +307,16 @@ func (w *Writer) Seal(events []Event) []Event {
 		flags = rowSingle
 		w.pending[0].version.single = true
 	}
-	var bytes int64
+	var bytes, live int64
 	for _, p := range w.pending {
 		w.writeRow(p, flags)
 		if m := s.meterOf(p.record); m != nil {
 			m.add(p.version, p.before)
 		}
-		bytes += p.version.bytes()
+		bytes, live = bytes+p.version.bytes(), live+liveBytes(p.version)-liveBytes(p.before)
 	}
 	s.bytes.Add(bytes)
+	s.live.Add(live)
 	if !w.bulk {
 		events = w.cachePending(events)
 	}
