@@ -156,7 +156,7 @@ func TestChart(t *testing.T) {
 	k.render("tls.clients=false", "auth.enabled=false", "networkPolicy.enabled=false", "disruptionBudget.enabled=false",
 		"backup.to=s3://a/b", "backup.existingSecret=aws", "persistence.storageClass=fast", "extraArgs={--console=off}")
 
-	t.Run("an upgrade keeps the retention that the chart of the last release has stored", func(t *testing.T) {
+	t.Run("an upgrade from the last release keeps the retention", func(t *testing.T) {
 		k, install := tools{t, k.env}, helm("install")
 		install[slices.Index(install, chart)] = program.Source(t, program.Last().Commit) + "/deploy/helm/kvorum"
 		k.must("helm", install...)
@@ -169,13 +169,10 @@ func TestChart(t *testing.T) {
 	k.must("helm", helm("install", backups)...)
 	k.must("kubectl", "get", "service/kvorum", "service/kvorum-members", "pdb/kvorum", "networkpolicy/kvorum")
 
-	// A new release keeps days of history. Other releases, and those that helm cannot see, keep an hour.
 	k.wantCompaction("--auto-compaction-retention=72h")
 	k.wantCompaction("--auto-compaction-retention=0", "compaction.retention=0")
-	k.must("kubectl", "annotate", "statefulset/kvorum", "default-retention-")
-	k.wantCompaction("--auto-compaction-retention=1h")
-	if out := k.must("helm", helm("template")...); !strings.Contains(out, "--auto-compaction-retention=1h") {
-		t.Errorf("without a connection, the chart does not keep an hour of history:\n%s", out)
+	if out := k.must("helm", helm("template")...); !strings.Contains(out, "--auto-compaction-retention=72h") {
+		t.Errorf("without a connection, the chart does not keep three days of history:\n%s", out)
 	}
 
 	s := newStatefulSetOf(t, objects["StatefulSet"])

@@ -23,10 +23,8 @@ auth:
 
 compaction:
   mode: periodic # or revision
-  # "0" keeps all history that fits into the quota, and suits clients that compact it themselves, such as kube-apiserver. If empty,
-  # a release keeps the default with which it was installed: 72h. It is 1h with "helm template", which cannot tell a new release
-  # from an existing one.
-  retention: ""
+  # "0" keeps all history that fits into the quota, and suits clients that compact it themselves, such as kube-apiserver.
+  retention: 72h
 
 quota: 2GiB
 

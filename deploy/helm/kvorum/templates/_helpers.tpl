@@ -33,18 +33,6 @@ app.kubernetes.io/component: member
 {{- mulf (trimSuffix $unit . | float64) (get $units $unit) | ceil | int64 }}
 {{- end }}
 
-{{/*
-The history that a release keeps if compaction.retention is empty. An upgrade must not change it, so the StatefulSet
-records it; one without that record keeps 1h. The list of StatefulSets is an empty value only if helm has no connection.
-*/}}
-{{- define "kvorum.defaultRetention" -}}
-{{- if and .Release.IsInstall (lookup "apps/v1" "StatefulSet" .Release.Namespace "") -}}
-72h
-{{- else -}}
-{{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.name" .) | dig "metadata" "annotations" "default-retention" "1h" }}
-{{- end -}}
-{{- end }}
-
 {{- define "kvorum.podSettings" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false # its variables, such as KVORUM_PORT, look like settings

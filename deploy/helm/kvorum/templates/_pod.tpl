@@ -40,7 +40,7 @@ spec:
         - --listen-metrics-urls=http://0.0.0.0:2381
         - {{ concat $serviceNames .Values.tls.extraNames | join "," | printf "--host-whitelist=%s" | quote }}
         - --auto-compaction-mode={{ .Values.compaction.mode }}
-        - --auto-compaction-retention={{ include "kvorum.text" .Values.compaction.retention | default (include "kvorum.defaultRetention" .) }}
+        - --auto-compaction-retention={{ include "kvorum.text" .Values.compaction.retention | default "72h" }}
         - --quota-backend-bytes={{ include "kvorum.text" .Values.quota }}
         {{- if .Values.auth.enabled }}
         - --initial-root-password-file=/etc/kvorum/root-password

@@ -5,7 +5,6 @@ metadata:
   labels: {{- include "kvorum.labels" . | nindent 4 }}
   annotations:
     checksum/pod: {{ include "kvorum.podChecksum" . | quote }}
-    default-retention: {{ include "kvorum.defaultRetention" . | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "kvorum.name" . }}-members
