@@ -57,7 +57,7 @@ func TestDestructiveCommands_AskOnlyIfEnabled(t *testing.T) {
 	}
 
 	for _, line := range []string{
-		"queues delete typed", "queues discard typed all", "del --prefix /", "del --from-key /", "rm -r /kvorum",
+		"queues delete typed", "queues discard typed all", "del --prefix / --all-keys", "del --from-key /a", "rm -r /kvorum",
 		"compaction 2", "lease revoke 1", "member remove 1", "user delete u", "role delete r", "auth disable",
 		"follow promote --force",
 	} {

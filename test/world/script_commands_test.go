@@ -39,7 +39,9 @@ func (c commandProtocol) generate(g *model.Generator, random *rand.Rand) call {
 	switch random.IntN(8) {
 	case 0:
 		q := g.Delete()
-		return c.call(q, new(pb.DeleteRangeResponse), arguments([]string{"del", string(q.Key), string(q.RangeEnd)}, map[string]any{"prev-kv": q.PrevKv}))
+		return c.call(q, new(pb.DeleteRangeResponse), arguments([]string{"del", string(q.Key), string(q.RangeEnd)}, map[string]any{
+			"prev-kv": q.PrevKv, "range": len(q.RangeEnd) > 0,
+		}))
 	case 1, 2:
 		q := g.Put()
 		q.Value = nil

@@ -251,7 +251,7 @@ func TestLists_ShowWhatTheUserMayRead(t *testing.T) {
 	if list := c.must("bob", "ls"); list != "" {
 		t.Errorf("a user whose folder has no keys yet sees %q", list)
 	}
-	c.must("root", "role grant-permission ann read '' --prefix")
+	c.must("root", "role grant-permission ann read '' --prefix --all-keys")
 	for _, line := range []string{"queues", "services", "ls"} {
 		if list := c.must("ann", line); !strings.Contains(list, "theirs") {
 			t.Errorf("%s is not complete for a user that may read everything: %s", line, list)

@@ -80,6 +80,8 @@ func (s Subject) Arguments(namespace string) string {
 	}
 	looksLikeFlag := strings.HasPrefix(namespace+s.key, "-")
 	switch {
+	case s.isPrefix && namespace+s.key == "":
+		return keys + " --prefix --all-keys"
 	case s.isPrefix && looksLikeFlag:
 		return "--prefix -- " + keys
 	case s.isPrefix:

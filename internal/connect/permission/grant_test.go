@@ -12,7 +12,7 @@ func TestSubject_Arguments(t *testing.T) {
 		{web, "/team", "/team/s/web. /team/s/web0"},
 		{PrefixSubject("a b/").Named("--lock", "a b"), "", "--lock 'a b'"},
 		{PrefixSubject("a b/").Named("--lock", "a b"), "/team/", "'/team/a b/' --prefix"},
-		{PrefixSubject(""), "", "'' --prefix"},
+		{PrefixSubject(""), "", "'' --prefix --all-keys"},
 		{PrefixSubject("-a"), "", "--prefix -- -a"},
 		{KeySubject("-a"), "", "-- -a"},
 		{KeySubject("-a"), "/team/", "/team/-a"},

@@ -114,6 +114,7 @@ func roleListCommand(a *cli.App) *cobra.Command {
 func roleGrantCommand(a *cli.App) *cobra.Command {
 	var keys keyArgs
 	var named subjects
+	var allKeys cli.AllKeys
 	cmd := &cobra.Command{
 		Use:   "grant-permission <role> read|write|readwrite <key> [range_end]",
 		Short: "Grant a role permission to read or write keys",
@@ -129,7 +130,7 @@ with shop-, and the records of the locks' holders.`,
 {{program}} role grant-permission app read /config
 {{program}} role grant-permission app readwrite --service web --queue mail --lock cron
 {{program}} role grant-permission shop readwrite --prefix --service shop- --queue shop- --lock shop-
-{{program}} role grant-permission auditor read "" --prefix    # all keys`,
+{{program}} role grant-permission auditor read "" --prefix --all-keys`,
 		ValidArgsFunction: a.CompleteKey(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			lacksKey := len(args) == 2 && !named.given()
@@ -151,6 +152,11 @@ with shop-, and the records of the locks' holders.`,
 			if err != nil {
 				return err
 			}
+			if args[2] == "" && (keys.prefix || keys.fromKey) {
+				if err := allKeys.Require(`"" would grant the permission on every key of the store`); err != nil {
+					return err
+				}
+			}
 			return changeUsers(a, cmd, fmt.Sprintf("Role %s updated", args[0]), &pb.AuthRoleGrantPermissionRequest{
 				Name: args[0], Perm: &authpb.Permission{PermType: authpb.Permission_Type(right), Key: key, RangeEnd: end},
 			}, pb.AuthClient.RoleGrantPermission)
@@ -158,6 +164,7 @@ with shop-, and the records of the locks' holders.`,
 	}
 	keys.register(cmd.Flags())
 	named.register(cmd.Flags())
+	allKeys.Register(a, cmd.Flags())
 	return cmd
 }
 

@@ -26,6 +26,7 @@ type restoreFlags struct {
 	dryRun, skipTTL bool
 	wait            waitFlag
 	confirmation    cli.Confirmation
+	allKeys         cli.AllKeys
 }
 
 // restored is the result of restore-prefix.
@@ -69,6 +70,11 @@ they exceed the limits of a transaction.`,
 			if flags.at.Text == "" {
 				return exit.BadArgsf("--at is missing: %s", timeparse.PointHelp)
 			}
+			if args[0] == "" && !flags.dryRun {
+				if err := flags.allKeys.Require(`"" would restore every key of the store, and delete the newer ones`); err != nil {
+					return err
+				}
+			}
 			need := rights.Write(rights.Prefix(args[0]))
 			if flags.dryRun {
 				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
@@ -87,6 +93,7 @@ they exceed the limits of a transaction.`,
 	flags.until.Register(cmd.Flags(), "until", "skip keys that were changed after this state")
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
 	flags.confirmation.Register(cmd)
+	flags.allKeys.Register(a, cmd.Flags())
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	flags.wait.register(cmd, 1)
 	return cli.Narrated(cmd)
@@ -255,7 +262,7 @@ func restorePrefix(
 
 // showUndo prints how to undo changes, and no others.
 func showUndo(a *cli.App, p *printer.Printer, prefix string, done committed) {
-	p.Linef("To undo this: %s restore-prefix %s --at %d --until %d", a.Called, shell.Word(prefix), done.first-1, done.last)
+	p.Linef("To undo this: %s restore-prefix %s --at %d --until %d", a.Called, prefixArguments(prefix), done.first-1, done.last)
 }
 
 // hintDeleted prints how to get the keys back that were deleted last, if they were written after a revision.
@@ -273,6 +280,14 @@ func hintDeleted(a *cli.App, p *printer.Printer, get apiclient.Getter, prefix st
 	}
 	if together > 0 && last > after {
 		p.Linef("%s written later and deleted at revision %d. To get them back: %s restore-prefix %s --at %d",
-			printer.Plural(together, "key was", "keys were"), last, a.Called, shell.Word(prefix), last-1)
+			printer.Plural(together, "key was", "keys were"), last, a.Called, prefixArguments(prefix), last-1)
 	}
+}
+
+// prefixArguments returns the arguments of restore-prefix that select a prefix, quoted for a shell.
+func prefixArguments(prefix string) string {
+	if prefix == "" {
+		return `"" --all-keys`
+	}
+	return shell.Word(prefix)
 }

@@ -20,16 +20,18 @@ import (
 // delFlags are the flags of del, on the command line and in transactions.
 type delFlags struct {
 	prefix, fromKey, isRange, prevKV bool
+	allKeys                          cli.AllKeys
 }
 
-func (f *delFlags) register(fs *pflag.FlagSet) {
+func (f *delFlags) register(a *cli.App, fs *pflag.FlagSet) {
+	f.allKeys.Register(a, fs)
 	fs.BoolVar(&f.prefix, "prefix", false, "delete all keys that begin with <key>")
 	fs.BoolVar(&f.fromKey, "from-key", false, "delete all keys greater than or equal to <key>, in byte order")
-	fs.BoolVar(&f.isRange, "range", false, "delete a range without the delay for canceling")
+	fs.BoolVar(&f.isRange, "range", false, "delete all keys from <key> up to, but not including, <range_end>")
 	fs.BoolVar(&f.prevKV, "prev-kv", false, "print the deleted key-value pairs")
 }
 
-func (f *delFlags) op(args []string) (clientv3.Op, error) {
+func (f *delFlags) op(a *cli.App, args []string) (clientv3.Op, error) {
 	if len(args) == 0 || len(args) > 2 {
 		return clientv3.Op{}, exit.BadArgsf("del command needs one argument as key and an optional argument as range_end")
 	}
@@ -37,13 +39,23 @@ func (f *delFlags) op(args []string) (clientv3.Op, error) {
 	if err != nil {
 		return clientv3.Op{}, err
 	}
+	if len(args) == 2 && !f.isRange && a.Called != cli.Etcdctl {
+		return clientv3.Op{}, exit.BadArgsf("del takes one key: run it for each key, or add --range to delete all keys from %q up to %q",
+			args[0], args[1])
+	}
+	// "/" is what remains of "$FOLDER/", and covers all jobs, instances and releases.
+	if (f.prefix || f.fromKey) && (args[0] == "" || args[0] == "/") {
+		if err := f.allKeys.Require(fmt.Sprintf("%q would delete the keys of all folders, queues and services", args[0])); err != nil {
+			return clientv3.Op{}, err
+		}
+	}
 	if f.prevKV {
 		opts = append(opts, clientv3.WithPrevKV())
 	}
 	return clientv3.OpDelete(key, opts...), nil
 }
 
-// graceTime is the time to cancel "del a b", which deletes a range although it
+// graceTime is the time to cancel "etcdctl del a b", which deletes a range although it
 // looks like two keys.
 const graceTime = 2 * time.Second
 
@@ -55,8 +67,8 @@ func DelCommand(a *cli.App) *cobra.Command {
 		Use:        "del <key> [range_end]",
 		Short:      "Delete a key, or a range of keys",
 		SuggestFor: []string{"delete", "remove", "rm", "unset"},
-		Long: `Delete a key, or the keys in the range [key, range_end), and print their number.
-It is not an error if there are none.`,
+		Long: `Delete a key, the keys with a --prefix, or those in the --range [key, range_end),
+and print their number. It is not an error if there are none.`,
 		Example: `
 {{program}} del greeting
 {{program}} del config/ --prefix
@@ -64,11 +76,11 @@ It is not an error if there are none.`,
 {{program}} del greeting --prev-kv   # print the old value`,
 		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			op, err := flags.op(args)
+			op, err := flags.op(a, args)
 			if err != nil {
 				return err
 			}
-			if len(args) == 2 && !flags.isRange {
+			if len(args) == 2 && !flags.isRange { // only etcdctl allows that
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. "+
 					"You can provide `--range` flag to avoid the delay.\n", args[0], args[1])
 				if err := grace(cmd.Context()); err != nil {
@@ -84,7 +96,7 @@ It is not an error if there are none.`,
 			}, cli.Needs(fence.needs(op)...)))
 		},
 	}
-	flags.register(cmd.Flags())
+	flags.register(a, cmd.Flags())
 	addFence(a, cmd, &fence)
 	return a.Confirm(cmd,
 		cli.About("Delete all keys that begin with %q?").If(&flags.prefix),

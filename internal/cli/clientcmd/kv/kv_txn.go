@@ -261,8 +261,8 @@ func parseRequest(a *cli.App, line string) (clientv3.Op, error) {
 		make = flags.op
 	case "del":
 		var flags delFlags
-		flags.register(fs)
-		make = flags.op
+		flags.register(a, fs)
+		make = func(args []string) (clientv3.Op, error) { return flags.op(a, args) }
 	default:
 		return wrong(fmt.Errorf("%q is not put, get or del", words[0]))
 	}

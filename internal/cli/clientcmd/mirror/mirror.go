@@ -51,6 +51,11 @@ the destination may have the only copy of newer data: --follow-restores overwrit
 			if len(args) != 1 {
 				return exit.BadArgsf("make-mirror takes one destination argument")
 			}
+			for _, name := range []string{"prefix", "dest-prefix"} { // probably a variable that is not set
+				if f := cmd.Flag(name); f.Changed && f.Value.String() == "" && a.Called != cli.Etcdctl {
+					return exit.BadArgsf("--%s is empty: name a prefix, or omit the flag", name)
+				}
+			}
 			if noPrefix && m.newPrefix != "" {
 				return exit.BadArgsf("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
 			}
