@@ -109,6 +109,12 @@ var supervisedCases = map[string]func(scene){
 		s.Run("del --prefix " + s.name + "/")
 		p.Ends(1, "^clean\nError: the lock was lost.*: the command was ended\n")
 	},
+	"lock-failed": func(s scene) {
+		p := s.supervise("lock NAME --ttl 60 -- sh -c", "("+lingering+") & "+untilGo+"; exit 3")
+		p.Line("^runs$")
+		s.touch("go")
+		p.Ends(3, "^clean\nError: exit status 3\n$")
+	},
 	"lock-killed": func(s scene) {
 		p := s.supervise("lock NAME --ttl 60 -- sh -c", stubborn)
 		p.Line("^runs$")

@@ -62,8 +62,8 @@ func (o Outcome) Signaled() bool {
 	return ok && Terminates(exit.Signal)
 }
 
-// Supervise waits for the command. If the tenure is lost, or if a signal has ended the command or has asked it to
-// end, the rest of its tree is stopped too. Processes that it leaves behind on purpose are not.
+// Supervise waits for the command. If the command fails or was asked to end, or if the tenure is lost, the rest of its tree
+// is stopped too, so that it cannot run beside the next holder or attempt. Only a successful command may leave processes behind.
 //
 // A wrapper script usually dies of a signal at once. The programs below it may then take as long to exit as the command
 // itself could have.
@@ -85,7 +85,7 @@ func (p *Process) Supervise(policy Policy) (o Outcome) {
 	if t != nil {
 		o.Lost, grace = t.Err(), t.Grace()
 	}
-	if o.Lost != nil || o.Interrupted || !exitedItself(p.Wait()) {
+	if o.Lost != nil || o.Interrupted || p.Wait() != nil {
 		o.Remaining = p.Stop(grace)
 	}
 	select {
@@ -138,9 +138,4 @@ func (p *Process) await(end <-chan struct{}, policy Policy) (interrupted bool) {
 			return interrupted
 		}
 	}
-}
-
-func exitedItself(result error) bool {
-	exit, ok := errors.AsType[*ExitError](result)
-	return result == nil || (ok && exit.Signal == nil)
 }

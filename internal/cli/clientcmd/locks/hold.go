@@ -33,7 +33,7 @@ const exitBusy = 75
 const Help = `The command receives the signals that {{program}} receives; --finish-wait delays
 SIGTERM. If {{program}} cannot renew its lease, the command and all processes that it
 has started get SIGTERM, and then SIGKILL before --ttl expires. They are also stopped
-when the key is deleted, and killed when {{program}} is killed.
+when the command fails or the key is deleted, and killed when {{program}} is killed.
 
 Only fencing protects against a machine that is paused and then resumes. For the
 command, KVORUM_LOCK_TOKEN is a fencing token that increases with each holder, and

@@ -137,9 +137,6 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 		Tenure: claim, Signals: signals, FinishWait: time.Duration(w.finishWait),
 		Stuck: func(err error) { cli.Logf(w.cmd, "job %d: %v; waiting for the command to exit", j.ID, err) },
 	})
-	if o.Err != nil && o.Remaining == nil {
-		o.Remaining = p.Stop(claim.Grace()) // what it has left behind must not run beside the next attempt
-	}
 	r := worker.Result{Failure: o.Err}
 	switch {
 	case o.Lost == errTimeout:
