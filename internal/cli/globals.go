@@ -49,6 +49,7 @@ type Globals struct {
 
 	User, password, token string
 	markedPassword        bool // the password followed a byte order mark: see resolveMark
+	pipedPassword         bool // the password was the first line of standard input, which is not a terminal
 
 	WriteOut string
 	Hex      bool
@@ -319,6 +320,7 @@ func (a *App) auth(cmd *cobra.Command) (*clientv3.AuthConfig, error) {
 			Hint: "Type it at the prompt, pass it on standard input, or set --password or the environment variable KVORUM_PASSWORD.",
 		}
 	}
+	a.pipedPassword = tty.TerminalInput(cmd) == nil
 	a.password = password // for further clients of the same command
 	return &clientv3.AuthConfig{Username: a.User, Password: a.password}, nil
 }

@@ -133,12 +133,51 @@ func TestEnqueueLines_AddsEachLineAndSaysWhereItStopped(t *testing.T) {
 		}
 		input := u.WithInput(strings.Repeat("job\n", 1200))
 		input.Start("enqueue many --lines --id run --max-length 700").Ends(1, "(?s)line 701: .*is full.*700 jobs are enqueued")
-		input.Start("enqueue many --lines --id run").Ends(0, "\n1200\n$")
+		input.Start("enqueue many --lines --id run").Ends(0, "\n1200\nSkipped 700 lines ")
 		u.Want("GET queues/many", "", 200, `"total":1200,`)
 
 		u.WithInput("a\n"+strings.Repeat("x", 1<<20)).Start("enqueue long --lines").Ends(128, "(?s)line 2 is longer.*1 job is enqueued")
 		u.WithInput("\n").Start("enqueue none --lines").Ends(128, "no job")
-		u.WithInput("\xff\xfea\x00").Start("enqueue none --lines").Ends(128, "UTF-16")
+	})
+}
+
+func TestEnqueueLines_ReadsSavedListsOrNamesTheCause(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User()
+		for name, input := range map[string]string{
+			"joined": "\uFEFFa\r\n\uFEFFb\r\n", "doubled": "a\r\r\nb\r\r\n",
+			"utf16le": "\xff\xfea\x00\r\x00\n\x00b\x00", "utf16be": "\xfe\xff\x00a\x00\n\x00b",
+		} {
+			u.WithInput(input).Start("enqueue --lines", name).Ends(0, "^1\n2\n$")
+			u.Match("GET queues/"+name+"/jobs/1", "", 200, "^a$")
+			u.Match("GET queues/"+name+"/jobs/2", "", 200, "^b$")
+		}
+		for input, cause := range map[string]string{
+			"a\rb\r": "carriage return", "a\x00b\x00": "NUL", "a\x00\n\x00b\x00\n\x00": "UTF-16", "a\uFEFFb\n": "byte order mark",
+			strings.Repeat("a\r", 1<<20): "carriage return",
+		} {
+			u.WithInput(input).Start("enqueue none --lines").Ends(128, "^Error: line 1 contains .*"+cause)
+		}
+	})
+}
+
+func TestEnqueueLines_SkipsOnlyTheLinesOfAnEarlierRun(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u, line := c.User(), "enqueue q --lines --id "+strings.Repeat("i", 255)
+		u.WithInput("a\na\nb\n").Start(line+"1").Ends(0, "^1\n2\n3\n$")
+		u.WithInput("a\nc\nd\n").Start(line+"1").Ends(0, "^1\n4\n5\nSkipped 1 line ")
+		u.WithInput("a\n").Start(line+"2").Ends(0, "^6\n$")
+	})
+}
+
+func TestEnqueue_TakesNoJobForAPassword(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User()
+		for _, line := range []string{"enqueue q --user ann --lines", "enqueue q --user ann"} {
+			u.WithInput("a\nb\n").Start(line).Ends(128, "KVORUM_PASSWORD")
+		}
+		c.EnableUsers(map[string][]string{"ann": {"readwrite --queue q"}})
+		u.WithInput(cluster.Password+"\na\nb\n").Start("enqueue q --user ann --lines").Ends(0, "^1\n2\n$")
 	})
 }
 

@@ -37,7 +37,8 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 
 With --lines, each line of standard input that is not empty is a job, without
 its line ending. Many jobs share a request, and they keep their order. After a
-failure, the earlier jobs stay in the queue.`,
+failure, the earlier jobs stay in the queue. With --id, a second run skips the
+lines that have the same number and text as in the first.`,
 		Example: `
 {{program}} enqueue mail ann@example.com
 {{program}} enqueue thumbnails --delay 5m < request.json
@@ -58,6 +59,11 @@ failure, the earlier jobs stay in the queue.`,
 				query.Set("id", id)
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				if len(args) == 1 {
+					if err := s.CheckPipedPassword(ctx); err != nil {
+						return err
+					}
+				}
 				job, invalid := queue.ParsePut(query)
 				if lines && invalid != nil {
 					return exit.BadArgsf("%v", invalid)
@@ -91,7 +97,7 @@ failure, the earlier jobs stay in the queue.`,
 	cmd.Flags().IntVar(&attempts, "attempts", queue.AttemptsDefault, "attempts after which the job is dead")
 	cmd.Flags().IntVar(&length, "max-length", queue.LengthMax, "fail if the queue already has this many jobs")
 	cmd.Flags().StringVar(&id, "id", "", "deduplication ID: for 10 minutes, further jobs with it are not added")
-	cmd.Flags().BoolVar(&lines, "lines", false, "add each line of standard input as a job; its --id ends with a hyphen and the line's number")
+	cmd.Flags().BoolVar(&lines, "lines", false, "add each line of standard input as a job")
 	return cmd
 }
 

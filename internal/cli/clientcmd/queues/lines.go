@@ -4,11 +4,12 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -36,8 +37,15 @@ type lineReader struct {
 	number int64 // of the last line that was read
 }
 
+// newLineReader waits for the first byte of the input.
 func newLineReader(input io.Reader) *lineReader {
-	return &lineReader{input: bufio.NewReaderSize(input, queue.JobBytesMax+len(textfile.ByteOrderMark+"\r\n"))}
+	const size = queue.JobBytesMax + len(textfile.ByteOrderMark+"\r\n")
+	lines := bufio.NewReaderSize(input, size)
+	// The decoder of byte order marks waits for three bytes, which would hold back a short first line.
+	if first, _ := lines.Peek(1); len(first) > 0 && first[0] >= utf8.RuneSelf {
+		lines = bufio.NewReaderSize(textfile.NewReader(lines), size)
+	}
+	return &lineReader{input: lines}
 }
 
 // next returns the lines that are not empty, and then perhaps an error, such as io.EOF. It waits for input only while it has no line,
@@ -49,15 +57,12 @@ func (r *lineReader) next() (lines []line, _ error) {
 		}
 		text, err := r.input.ReadSlice('\n')
 		r.number++
-		if r.number == 1 { // jobs are bytes, which are split as they arrive and never converted
-			if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-				return nil, exit.BadArgsf("the input is in UTF-16: convert it to UTF-8, for example with iconv")
-			}
-			text = textfile.Decode(text)
+		text = bytes.TrimPrefix(bytes.TrimRight(text, "\r\n"), []byte(textfile.ByteOrderMark)) // joined files have a mark each
+		if cause := foreignSeparator(text); cause != "" {
+			return nil, exit.BadArgsf("line %d contains %s", r.number, cause) // the earlier lines may be misread too
 		}
-		text = bytes.TrimSuffix(bytes.TrimSuffix(text, []byte("\n")), []byte("\r"))
 		switch {
-		case len(text) > queue.JobBytesMax:
+		case len(text) > queue.JobBytesMax || err == bufio.ErrBufferFull:
 			return lines, exit.BadArgsf("line %d is longer than a job may be, %d bytes", r.number, queue.JobBytesMax)
 		case err != nil && err != io.EOF:
 			return lines, fmt.Errorf("read line %d: %w", r.number, err)
@@ -71,6 +76,26 @@ func (r *lineReader) next() (lines []line, _ error) {
 	return lines, nil
 }
 
+// foreignSeparator returns the sign that a line is not a single job, and its remedy, or "".
+func foreignSeparator(text []byte) string {
+	switch {
+	case bytes.Contains(text, []byte{0}):
+		return `a NUL byte: convert UTF-16 with iconv, or replace NUL separators with tr '\0' '\n'`
+	case bytes.Contains(text, []byte("\r")):
+		return `a carriage return: convert such line endings with tr '\r' '\n'`
+	case bytes.Contains(text, []byte(textfile.ByteOrderMark)):
+		return "a byte order mark: end each file with a line break before you join them"
+	}
+	return ""
+}
+
+// key returns the deduplication ID of a line. It depends on the text, so that another input with the same --id loses no job, and on
+// the number, so that equal lines remain separate jobs. The digest covers the whole --id, which is shortened to leave room for it.
+func (l line) key(id []byte) []byte {
+	digest := sha256.Sum256(fmt.Appendf(nil, "%d:%s%s", len(id), id, l.text))
+	return fmt.Appendf(nil, "%s-%d-%x", id[:min(len(id), 200)], l.number, digest[:8])
+}
+
 // interruptDelay is how long a last line without a line ending waits for a signal. Ctrl-C also ends the program that writes the input,
 // perhaps in the middle of a line, and the end of the input may arrive before the signal.
 const interruptDelay = 250 * time.Millisecond
@@ -81,9 +106,10 @@ type lineProducer struct {
 	cmd      *cobra.Command
 	session  *cli.Session
 	queue    string
-	template *queuepb.Job // its key, if any, is followed by the number of the line
+	template *queuepb.Job // its key is the --id, if any
 
 	enqueued int64
+	skipped  int // the duplicates among them
 }
 
 func (p *lineProducer) run(ctx context.Context) error {
@@ -104,6 +130,7 @@ func (p *lineProducer) run(ctx context.Context) error {
 		}
 	}()
 
+	defer p.reportSkipped()
 	bar := tty.NewCounter(p.cmd, "Enqueuing", "jobs")
 	defer bar.Finish()
 	for {
@@ -139,7 +166,7 @@ func (p *lineProducer) send(ctx context.Context, lines []line) error {
 		jobs[i] = proto.CloneOf(p.template)
 		jobs[i].Body = l.text
 		if len(jobs[i].Key) > 0 {
-			jobs[i].Key = strconv.AppendInt(append(jobs[i].Key, '-'), l.number, 10)
+			jobs[i].Key = l.key(p.template.Key)
 		}
 		if err := queue.CheckJob(jobs[i]); err != nil {
 			return p.explain(fmt.Errorf("line %d: %w", l.number, err), "")
@@ -156,6 +183,9 @@ func (p *lineProducer) send(ctx context.Context, lines []line) error {
 			failure = fmt.Errorf("line %d: %w", lines[i].number, o.Err)
 		} else if o.Err == nil {
 			p.enqueued++
+			if o.Duplicate {
+				p.skipped++
+			}
 			if err := p.app.Print(p.cmd, printAdded(o.Added)); err != nil {
 				return err
 			}
@@ -165,6 +195,12 @@ func (p *lineProducer) send(ctx context.Context, lines []line) error {
 		return p.explain(failure, consequence)
 	}
 	return nil
+}
+
+func (p *lineProducer) reportSkipped() {
+	if p.skipped > 0 {
+		p.cmd.PrintErrf("Skipped %s that an earlier run with this --id has added.\n", printer.Plural(p.skipped, "line", "lines"))
+	}
 }
 
 // explain adds to an error what the command has changed.

@@ -7,16 +7,19 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/kvorum/kvorum/internal/system/textfile"
 	_ "github.com/kvorum/kvorum/internal/testenv"
 )
 
 func FuzzLineReader(f *testing.F) {
 	f.Add("\uFEFFa\r\n\n b\n\r")
 	f.Add(strings.Repeat("x\n", 1001))
+	f.Add("a\n\uFEFFb\r\r\n")
+	f.Add("\xff\xfea\x00\n\x00")
 	f.Fuzz(func(t *testing.T, input string) {
 		var want []string
-		for text := range strings.SplitSeq(strings.TrimPrefix(input, "\uFEFF"), "\n") {
-			if text = strings.TrimSuffix(text, "\r"); text != "" {
+		for text := range strings.SplitSeq(string(textfile.Decode([]byte(input))), "\n") {
+			if text = strings.TrimPrefix(strings.TrimRight(text, "\r"), "\uFEFF"); text != "" {
 				want = append(want, text)
 			}
 		}
