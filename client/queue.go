@@ -18,7 +18,7 @@ import (
 // EnqueueOptions configures [Client.Enqueue]. A nil pointer selects the defaults.
 type EnqueueOptions struct {
 	Delay    time.Duration // time before the job can be taken
-	Attempts int           // attempts after which the job is dead; default 5
+	Attempts int           // attempts after which the job is dead; default 18, which take about 90 minutes
 
 	// For 10 minutes, further jobs with the same IdempotencyKey are not added, and return the ID of the first.
 	IdempotencyKey string

@@ -659,7 +659,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: delay, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Time before the job can be taken.}
-        - {name: attempts, in: query, schema: {type: integer, format: int64}, description: Attempts after which the job is dead; default 5.}
+        - {name: attempts, in: query, schema: {type: integer, format: int64}, description: Attempts after which the job is dead; default 18.}
         - {name: max_length, in: query, schema: {type: integer, format: int64}, description: Reject it if the queue has this many jobs.}
         - {name: id, in: query, schema: {type: string}, description: Deduplication ID.}
         - {name: id_ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: How long that ID is remembered; default 10 minutes.}
@@ -2166,7 +2166,7 @@ components:
     QueueBatchJob:
       type: object
       properties:
-        attempts: {type: integer, format: int64, description: Attempts after which the job is dead; default 5.}
+        attempts: {type: integer, format: int64, description: Attempts after which the job is dead; default 18.}
         body: {type: string, description: 'The job, if it is text.'}
         body_base64: {type: string, format: byte, description: 'The job, if it is not.'}
         delay_seconds: {type: number, description: Time before the job can be taken.}

@@ -96,7 +96,7 @@ export interface Enqueued {
 export interface EnqueueOptions extends Abortable {
   /** The seconds before a worker can take the job. */
   delay?: number;
-  /** The attempts after which the job is dead. Default: 5. */
+  /** The attempts after which the job is dead. Default: 18. */
   attempts?: number;
   /** A deduplication ID. For ten minutes, the queue adds no other job with it. */
   id?: string;

@@ -113,3 +113,29 @@ func TestQueue_StopsBeforeStoreIsFull(t *testing.T) {
 		s.Want("DELETE "+s.Want("POST queues/q/take", "", 200, "").Claim("q"), "", 204, "")
 	})
 }
+
+func TestEnqueue_GivesTheSameDefaultAttemptsByEachRoute(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User()
+		u.Run("enqueue q command")
+		u.Want("POST queues/q", "route", 201, "")
+		u.Want("POST queues/q/jobs", `{"jobs":[{"body":"batch"}]}`, 200, "added")
+		_, err := u.Client().Enqueue(t.Context(), "q", []byte("client"), nil)
+		cluster.Must(t, err)
+		for range 4 {
+			u.Want("POST queues/q/take", "", 200, "")
+		}
+		if claims := u.Send("GET queues/q/claims", "").Body; strings.Count(claims, fmt.Sprintf(`"max_attempts":%d,`, queue.AttemptsDefault)) != 4 {
+			t.Errorf("not all jobs have the default: %s", claims)
+		}
+	})
+}
+
+// A server of 0.11.0 gives 5 attempts to a request that names none, and the repetition may reach an upgraded one.
+func TestEnqueue_RecognizesARepetitionWithTheFormerDefault(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User().With("Idempotency-Key", "one")
+		u.Want("POST queues/q?attempts=5", "job", 201, `"id":1`)
+		u.Want("POST queues/q", "job", 200, `"id":1`)
+	})
+}

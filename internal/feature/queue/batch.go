@@ -110,7 +110,7 @@ type batchJob struct {
 	Body      string  `json:"body,omitempty" doc:"The job, if it is text."`
 	Binary    []byte  `json:"body_base64,omitempty" doc:"The job, if it is not."`
 	Delay     float64 `json:"delay_seconds,omitempty" doc:"Time before the job can be taken."`
-	Attempts  int64   `json:"attempts,omitempty" doc:"Attempts after which the job is dead; default 5."`
+	Attempts  int64   `json:"attempts,omitempty" doc:"Attempts after which the job is dead; default 18."`
 	MaxLength int64   `json:"max_length,omitempty" doc:"Refuse it if the queue has this many jobs."`
 	ID        *string `json:"id,omitempty" doc:"Deduplication ID."`
 	IDTTL     float64 `json:"id_ttl_seconds,omitempty" doc:"How long that ID is remembered; default 600."`

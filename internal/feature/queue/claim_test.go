@@ -24,3 +24,13 @@ func TestBackOff_DoublesUpToTenMinutes(t *testing.T) {
 		}
 	}
 }
+
+func TestBackOff_OutlastsAnHourWithTheDefaultAttempts(t *testing.T) {
+	var total time.Duration
+	for attempt := int64(1); attempt < AttemptsDefault; attempt++ {
+		total += backOff(attempt)
+	}
+	if total <= time.Hour {
+		t.Errorf("the last attempt begins after %v", total)
+	}
+}

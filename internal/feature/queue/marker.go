@@ -31,8 +31,20 @@ const requestKeyTTL = 3 * requestid.Retention
 
 var errTooLate = status.Error(codes.Code(fault.AttemptTooOld.Code), fault.AttemptTooOld.Text)
 
+// identityOf returns the job by which the repetition of a request is recognized. During an upgrade, two attempts of an HTTP request
+// may reach hosts that fill in different defaults. So the default number of attempts counts as the same number in all versions.
+func identityOf(job *queuepb.Job) *queuepb.Job {
+	if job.Attempts != AttemptsDefault {
+		return job
+	}
+	return &queuepb.Job{
+		Body: job.Body, Delay: job.Delay, Attempts: queueplan.AttemptsFallback, LengthMax: job.LengthMax, Key: job.Key, KeyTtl: job.KeyTtl,
+	}
+}
+
 // digestOf returns the value of the marker of a job. It must be the same in all versions.
 func digestOf(id string, job *queuepb.Job) []byte {
+	job = identityOf(job)
 	digest := sha256.New()
 	fmt.Fprintf(digest, "%q %d %d %d %q %d %s", id, job.Delay, job.Attempts, job.LengthMax, job.Key, job.KeyTtl, job.Body)
 	return fmt.Appendf(nil, "%.16x", digest.Sum(nil))

@@ -32,7 +32,7 @@ const Prefix = keyspace.Queues
 const (
 	JobBytesMax     = 256 << 10
 	LengthMax       = 2_000_000 // jobs in a queue, including claimed, delayed and dead ones
-	AttemptsDefault = queueplan.AttemptsDefault
+	AttemptsDefault = 18        // with backOff, the last one begins 87 minutes after the first
 	AttemptsMax     = 1000
 	TTLDefault      = 30 * time.Second
 	TTLMax          = 24 * time.Hour
@@ -61,7 +61,7 @@ type Job struct {
 
 // jobOf decodes a job. The fields of a damaged value get their defaults.
 func jobOf(id int64, value []byte) Job {
-	j := Job{AttemptsMax: AttemptsDefault}
+	j := Job{AttemptsMax: queueplan.AttemptsFallback}
 	_ = json.Unmarshal(value, &j)
 	j.ID = id
 	return j

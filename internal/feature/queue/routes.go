@@ -60,7 +60,7 @@ func (m *Module) Routes() []route.Route {
 			Parameters: []route.Parameter{
 				name,
 				route.Duration("delay", "Time before the job can be taken."),
-				route.Integer("attempts", "Attempts after which the job is dead; default 5."),
+				route.Integer("attempts", "Attempts after which the job is dead; default 18."),
 				route.Integer("max_length", "Reject it if the queue has this many jobs."),
 				route.Text("id", "Deduplication ID."),
 				route.Duration("id_ttl", "How long that ID is remembered; default 10 minutes."),

@@ -85,7 +85,7 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	for i, job := range jobs {
 		all[i] = &Submission{Index: i, job: job}
 		if hasID {
-			all[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: job}) // it has no text that could be invalid
+			all[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: identityOf(job)}) // it has no text that could be invalid
 		}
 	}
 	q.add(ctx, c, all, hasID, func(ctx context.Context, _ Caller, some []*Submission) error {

@@ -141,7 +141,7 @@ func TestTake_ToleratesKeysThatWereWrittenByHand(t *testing.T) {
 		k := keysOf(name)
 		c.put(Put{})
 		c.store.Write(txn.Put(k.Of(queueplan.Jobs, 1), []byte("not JSON"), 0), txn.Put(k.Of(queueplan.Jobs, 1)+"-note", nil, 0))
-		if claim := c.take(Take{}, 1); claim.Attempts != 1 || c.claimedJob().AttemptsMax != AttemptsDefault {
+		if claim := c.take(Take{}, 1); claim.Attempts != 1 || c.claimedJob().AttemptsMax != queueplan.AttemptsFallback {
 			t.Errorf("%+v, %+v", claim, c.claimedJob())
 		}
 		claims := 0

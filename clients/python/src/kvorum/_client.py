@@ -101,7 +101,7 @@ class Client:
 
         Args:
             delay: The seconds before a worker can take the job.
-            attempts: The attempts after which the job is dead; by default 5.
+            attempts: The attempts after which the job is dead; by default 18.
             id: A deduplication ID. For ten minutes, the queue adds no other job with it.
         """
         # Unlike the idempotency key, an ID also recognizes a repetition after a cutover.

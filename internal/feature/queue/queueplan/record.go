@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// AttemptsDefault is the number of attempts of a job that names none.
-const AttemptsDefault = 5
+// AttemptsFallback is the number of attempts of a stored job whose record names none. It is part of the state format.
+const AttemptsFallback = 5
 
 // recordBytesMax lies above every record that kvorum writes. A larger one counts as damaged.
 const recordBytesMax = 8 << 10
@@ -26,7 +26,7 @@ type Record struct {
 
 // ParseRecord decodes a value. A damaged one does not block the queue: the fields from the damage on get their defaults.
 func ParseRecord(value []byte) Record {
-	r := Record{AttemptsMax: AttemptsDefault, enqueued: "0001-01-01T00:00:00Z"}
+	r := Record{AttemptsMax: AttemptsFallback, enqueued: "0001-01-01T00:00:00Z"}
 	if len(value) > recordBytesMax {
 		return r
 	}

@@ -55,7 +55,7 @@ public final class Job {
     /**
      * Sets the attempts after which the job is dead.
      *
-     * @param attempts by default 5
+     * @param attempts by default 18
      * @return the changed job
      */
     public Job attempts(int attempts) {
