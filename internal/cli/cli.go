@@ -21,6 +21,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/monitoring/logging"
 )
 
@@ -80,7 +81,9 @@ func Of(root *cobra.Command) *App {
 }
 
 // Diagnostics returns the standard error of a long-running command, which keeps working if the reader blocks or exits.
-func Diagnostics(cmd *cobra.Command) io.Writer { return logging.Buffered(cmd.ErrOrStderr()) }
+func Diagnostics(cmd *cobra.Command) io.Writer {
+	return printer.GuardBefore(logging.Buffered(cmd.ErrOrStderr()), cmd.ErrOrStderr())
+}
 
 // BufferError makes Run print the error of this process as a diagnostic, as it does after the first log line. An agent
 // that can fail before that line calls it, so that its exit code does not depend on which comes first.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/monitoring/logging"
 )
 
@@ -21,7 +22,7 @@ func Run(ctx context.Context, root *cobra.Command) int {
 	if err == nil {
 		return int(exit.OK)
 	}
-	stderr := cmd.ErrOrStderr()
+	stderr := printer.Guard(cmd.ErrOrStderr())
 	if logging.Stderr.Used() {
 		stderr = Diagnostics(cmd) // the error follows the buffered lines, and must not block the exit either
 	}

@@ -41,10 +41,14 @@ type Printer struct {
 	*bufio.Writer
 	Hex       bool
 	ValueOnly bool // simple format: print no keys
+
+	isTerminal bool
 }
 
 // New returns a printer. The caller calls Flush or Finish.
-func New(w io.Writer) *Printer { return &Printer{Writer: bufio.NewWriter(w)} }
+func New(w io.Writer) *Printer {
+	return &Printer{Writer: bufio.NewWriter(w), isTerminal: IsTerminal(w)}
+}
 
 // Formats of --write-out.
 const (
@@ -115,7 +119,7 @@ func (p *Printer) Header(h *pb.ResponseHeader) {
 // Pair writes a key and its value in the simple format.
 func (p *Printer) Pair(kv *mvccpb.KeyValue) {
 	if !p.ValueOnly {
-		p.Linef("%s", p.Bytes(kv.GetKey()))
+		p.Name(p.Bytes(kv.GetKey()))
 	}
 	p.Linef("%s", p.Bytes(kv.GetValue()))
 }

@@ -137,7 +137,7 @@ func names(p *printer.Printer, title string, names []string) {
 func lines(names []string) func(*printer.Printer) {
 	return func(p *printer.Printer) {
 		for _, name := range names {
-			p.Linef("%s", name)
+			p.Name(name)
 		}
 	}
 }

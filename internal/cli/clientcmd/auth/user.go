@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/clientcmd/quotas"
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
 // UserCommand returns the command user.
@@ -133,7 +134,7 @@ themselves; viewing others requires the role root.`,
 				if a.Called != cli.Etcdctl {
 					return a.Print(cmd, userDetailOutput(name, r.Roles, roles))
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "User: %s\n", name)
+				fmt.Fprintf(printer.Guard(cmd.OutOrStdout()), "User: %s\n", name)
 				for i, role := range r.Roles {
 					fmt.Fprintln(cmd.OutOrStdout())
 					if err := printUsers(a, cmd, roleOutput(roles[i], role)); err != nil {

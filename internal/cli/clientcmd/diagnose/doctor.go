@@ -16,7 +16,6 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/term"
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
@@ -276,7 +275,7 @@ func (d diagnosis) write(p *printer.Printer, s style) {
 		if i := rank(d.Status.Level); i >= 0 {
 			colour = levels[i].colour
 		}
-		p.Linef("%s", s.paint(colour, d.Status.Title))
+		s.paint(p, colour, d.Status.Title, "\n")
 		if d.Status.Text != "" {
 			p.Linef("%s", s.wrap(d.Status.Text, ""))
 		}
@@ -288,10 +287,12 @@ func (d diagnosis) write(p *printer.Printer, s style) {
 		}
 		l := levels[max(0, f.rank())]
 		title := strings.TrimPrefix(s.wrap(f.Title, indent), indent)
-		p.Linef("%s%s%s", s.paint(l.colour, l.word), indent[len(l.word):], s.paint("1", title))
+		s.paint(p, l.colour, l.word, indent[len(l.word):])
+		s.paint(p, "1", title, "\n")
 		p.Linef("%s", s.wrap(f.Text, indent))
 		for _, command := range f.Commands {
-			p.Linef("%s  %s", indent, s.paint("36", command))
+			p.WriteString(indent + "  ")
+			s.paint(p, "36", command, "\n")
 		}
 	}
 	if d.Status != nil && len(d.Findings) == 0 {
@@ -308,15 +309,17 @@ type style struct {
 // styleOf returns the style for an output: lines of 80 characters, and colours on a terminal that has
 // them.
 func styleOf(out io.Writer) style {
-	f, ok := out.(*os.File)
-	return style{width: 80, colour: ok && term.IsTerminal(int(f.Fd())) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
+	return style{width: 80, colour: printer.IsTerminal(out) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
 }
 
-func (s style) paint(code, text string) string {
-	if !s.colour {
-		return text
+// paint writes a text in a colour, if the style has colours, and then a separator.
+func (s style) paint(p *printer.Printer, code, text, separator string) {
+	if s.colour {
+		p.Paint(code, text)
+	} else {
+		p.WriteString(text)
 	}
-	return "\x1b[" + code + "m" + text + "\x1b[0m"
+	p.WriteString(separator)
 }
 
 // wrap breaks the lines of a text at spaces.

@@ -90,7 +90,7 @@ func list(p *printer.Printer, n node, long bool) {
 		if long {
 			p.Row("%10s %6s %8s  %s", row[1], row[2], row[3], row[0])
 		} else {
-			p.Linef("%s", row[0])
+			p.Name(row[0])
 		}
 	}
 }

@@ -266,6 +266,9 @@ func (c *v2) print(w io.Writer, r v2Response) error {
 	return nil
 }
 
+// stdout returns the writer for a command's own output.
+func stdout(cmd *cobra.Command) io.Writer { return printer.Guard(cmd.OutOrStdout()) }
+
 // v2Value returns an argument, or a value from standard input.
 func v2Value(cmd *cobra.Command, args []string, i int) (string, error) {
 	if i < len(args) {

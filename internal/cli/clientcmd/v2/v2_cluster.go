@@ -56,10 +56,10 @@ func (c *v2) memberCommand() *cobra.Command {
 			}
 			for _, m := range all {
 				if m.Name == "" {
-					fmt.Fprintf(cmd.OutOrStdout(), "%s[unstarted]: peerURLs=%s\n", m.ID, strings.Join(m.PeerURLs, ","))
+					fmt.Fprintf(stdout(cmd), "%s[unstarted]: peerURLs=%s\n", m.ID, strings.Join(m.PeerURLs, ","))
 					continue
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "%s: name=%s peerURLs=%s clientURLs=%s isLeader=%v\n", m.ID, m.Name,
+				fmt.Fprintf(stdout(cmd), "%s: name=%s peerURLs=%s clientURLs=%s isLeader=%v\n", m.ID, m.Name,
 					strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), m.ID == leader.ID)
 			}
 			return nil
@@ -85,7 +85,7 @@ func (c *v2) memberCommand() *cobra.Command {
 					cluster = append(cluster, other.Name+"="+u)
 				}
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "Added member named %s with ID %s to cluster\n\nETCD_NAME=%q\nETCD_INITIAL_CLUSTER=%q\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
+			fmt.Fprintf(stdout(cmd), "Added member named %s with ID %s to cluster\n\nETCD_NAME=%q\nETCD_INITIAL_CLUSTER=%q\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
 				args[0], m.ID, args[0], strings.Join(cluster, ","))
 			return nil
 		},
@@ -105,7 +105,7 @@ func (c *v2) memberCommand() *cobra.Command {
 				if err := c.call(cmd, request("/v2/members/"+args[0], args)); err != nil {
 					return err
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), done+"\n", args[0])
+				fmt.Fprintf(stdout(cmd), done+"\n", args[0])
 				return nil
 			},
 		}
@@ -138,7 +138,7 @@ func (c *v2) healthCommand() *cobra.Command {
 				if !forever {
 					return err
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "\nnext check after 10 second...\n\n")
+				fmt.Fprintf(stdout(cmd), "\nnext check after 10 second...\n\n")
 				select {
 				case <-cmd.Context().Done():
 					return exit.ByInterrupt()
@@ -152,7 +152,7 @@ func (c *v2) healthCommand() *cobra.Command {
 }
 
 func (c *v2) health(cmd *cobra.Command) error {
-	out := cmd.OutOrStdout()
+	out := stdout(cmd)
 	all, err := c.members(cmd)
 	if err != nil {
 		fmt.Fprintln(out, "cluster may be unhealthy: failed to list members")
@@ -244,7 +244,7 @@ func (c *v2) act(use, short, done string, request func(cmd *cobra.Command, name 
 			if err := c.call(cmd, q); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), strings.Replace(done, "%s", name, 1))
+			fmt.Fprintln(stdout(cmd), strings.Replace(done, "%s", name, 1))
 			return nil
 		},
 	}
@@ -258,7 +258,7 @@ func (c *v2) userCommand() *cobra.Command {
 			var found struct{ Users []struct{ User string } }
 			err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: "/v2/auth/users"}, &found)
 			for _, u := range found.Users {
-				fmt.Fprintln(cmd.OutOrStdout(), u.User)
+				fmt.Fprintln(stdout(cmd), u.User)
 			}
 			return err
 		},
@@ -277,7 +277,7 @@ func (c *v2) userCommand() *cobra.Command {
 			for _, r := range found.Roles {
 				names += " " + r.Role
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "User: %s\nRoles: %s\n", found.User, names)
+			fmt.Fprintf(stdout(cmd), "User: %s\nRoles: %s\n", found.User, names)
 			return nil
 		},
 	}
@@ -329,7 +329,7 @@ func (c *v2) roleCommand() *cobra.Command {
 			var found struct{ Roles []v2Role }
 			err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: "/v2/auth/roles"}, &found)
 			for _, r := range found.Roles {
-				fmt.Fprintln(cmd.OutOrStdout(), r.Role)
+				fmt.Fprintln(stdout(cmd), r.Role)
 			}
 			return err
 		},
@@ -341,13 +341,13 @@ func (c *v2) roleCommand() *cobra.Command {
 			if err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: path(args[0])}, &r); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "Role: %s\nKV Read:\n", r.Role)
+			fmt.Fprintf(stdout(cmd), "Role: %s\nKV Read:\n", r.Role)
 			for _, p := range r.Permissions.KV.Read {
-				fmt.Fprintf(cmd.OutOrStdout(), "\t%s\n", p)
+				fmt.Fprintf(stdout(cmd), "\t%s\n", p)
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "KV Write:")
+			fmt.Fprintln(stdout(cmd), "KV Write:")
 			for _, p := range r.Permissions.KV.Write {
-				fmt.Fprintf(cmd.OutOrStdout(), "\t%s\n", p)
+				fmt.Fprintf(stdout(cmd), "\t%s\n", p)
 			}
 			return nil
 		},
@@ -398,7 +398,7 @@ func (c *v2) authCommand() *cobra.Command {
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				err := c.call(cmd, apiclient.Request{Method: method, Path: "/v2/auth/enable"})
 				if err == nil {
-					fmt.Fprintln(cmd.OutOrStdout(), done)
+					fmt.Fprintln(stdout(cmd), done)
 				}
 				return err
 			},

@@ -53,7 +53,7 @@ func (c *v2) keyCommands() []*cobra.Command {
 			if err != nil || (r.Node.Dir && c.output == "simple") {
 				return err
 			}
-			return c.print(cmd.OutOrStdout(), r)
+			return c.print(stdout(cmd), r)
 		}
 		cmd.Flags().IntVar(&ttl, "ttl", 0, "time to live in seconds")
 		if name == "set" {
@@ -89,7 +89,7 @@ func (c *v2) getCommand() *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "%s: is a directory\n", r.Node.Key)
 				return &exit.Failure{Code: exit.Error}
 			}
-			return c.print(cmd.OutOrStdout(), r)
+			return c.print(stdout(cmd), r)
 		},
 	}
 	cmd.Flags().BoolVar(&sorted, "sort", false, "sort the result")
@@ -110,10 +110,10 @@ func (c *v2) lsCommand() *cobra.Command {
 				return err
 			}
 			if c.output != "simple" {
-				return c.print(cmd.OutOrStdout(), r)
+				return c.print(stdout(cmd), r)
 			}
 			if !r.Node.Dir {
-				fmt.Fprintln(cmd.OutOrStdout(), r.Node.Key)
+				fmt.Fprintln(stdout(cmd), r.Node.Key)
 			}
 			var list func(n *v2Node)
 			list = func(n *v2Node) {
@@ -122,7 +122,7 @@ func (c *v2) lsCommand() *cobra.Command {
 					if slash && n.Dir && !strings.HasSuffix(name, "/") {
 						name += "/"
 					}
-					fmt.Fprintln(cmd.OutOrStdout(), name)
+					fmt.Fprintln(stdout(cmd), name)
 					if recursive {
 						list(n)
 					}
@@ -157,7 +157,7 @@ func (c *v2) rmCommand(name string) *cobra.Command {
 		if err != nil || (r.Node.Dir && c.output == "simple") {
 			return err
 		}
-		return c.print(cmd.OutOrStdout(), r)
+		return c.print(stdout(cmd), r)
 	}
 	if name == "rm" {
 		cmd.Flags().BoolVar(&directory, "dir", false, "remove an empty directory, too")

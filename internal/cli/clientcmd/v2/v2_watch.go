@@ -72,9 +72,9 @@ func (c *v2) watchCommand() *cobra.Command {
 				}
 				if !r.Node.Dir {
 					if w.recursive {
-						fmt.Fprintf(cmd.OutOrStdout(), "[%s] %s\n", r.Action, r.Node.Key)
+						fmt.Fprintf(stdout(cmd), "[%s] %s\n", r.Action, r.Node.Key)
 					}
-					if err := c.print(cmd.OutOrStdout(), r); err != nil {
+					if err := c.print(stdout(cmd), r); err != nil {
 						return err
 					}
 				}
