@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/system/netaddr"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/resolve"
 )
@@ -82,8 +83,11 @@ func localAddress(ctx context.Context, conn grpc.ClientConnInterface, timeout ti
 	if local, ok := used.LocalAddr.(*net.TCPAddr); ok && reachable(local.AddrPort().Addr()) {
 		return local.AddrPort().Addr().Unmap(), nil
 	}
-	if own := ownAddresses(); len(own) == 1 && slices.ContainsFunc(list.Members, advertisesWildcard) {
-		return own[0], nil
+	if slices.ContainsFunc(list.Members, advertisesWildcard) {
+		interfaces, _ := net.Interfaces()
+		if own := mainAddress(addressesOf(interfaces), netaddr.DefaultInterface()); own.IsValid() {
+			return own, nil
+		}
 	}
 	return route, nil
 }
@@ -95,9 +99,24 @@ func advertisesWildcard(m *pb.Member) bool {
 	})
 }
 
-// ownAddresses returns the IPv4 addresses of the running interfaces that other machines can use, as far as they are known.
-func ownAddresses() (own []netip.Addr) {
-	interfaces, _ := net.Interfaces()
+type ownAddress struct {
+	netip.Addr
+	interfaceName string
+}
+
+// mainAddress returns the only address, or else the first one of the interface with the default route. The others usually belong to
+// bridges for containers, or to tunnels. The result is invalid if there is neither.
+func mainAddress(own []ownAddress, defaultInterface string) netip.Addr {
+	for _, a := range own {
+		if len(own) == 1 || a.interfaceName == defaultInterface {
+			return a.Addr
+		}
+	}
+	return netip.Addr{}
+}
+
+// addressesOf returns the IPv4 addresses of the running interfaces that other machines can use, as far as they are known.
+func addressesOf(interfaces []net.Interface) (own []ownAddress) {
 	for _, in := range interfaces {
 		if in.Flags&net.FlagRunning == 0 {
 			continue
@@ -105,7 +124,7 @@ func ownAddresses() (own []netip.Addr) {
 		all, _ := in.Addrs()
 		for _, a := range all {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && p.Addr().IsGlobalUnicast() {
-				own = append(own, p.Addr())
+				own = append(own, ownAddress{p.Addr(), in.Name})
 			}
 		}
 	}

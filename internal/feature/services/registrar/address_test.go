@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -10,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/internal/system/netaddr"
 )
 
 // memberConn is a connection from a local address, whose member advertises a URL.
@@ -79,11 +82,16 @@ func TestAwaitNewAddress_AsksOnlyAfterTheLossAndSkipsLoopback(t *testing.T) {
 	})
 }
 
-func TestLocalAddress_BesideAMemberWithAWildcardIsTheOnlyOneOfTheMachine(t *testing.T) {
-	want := "127.0.0.1"
-	if own := ownAddresses(); len(own) == 1 {
-		want = own[0].String()
+func TestLocalAddress_BesideAMemberWithAWildcardIsTheMainOneOfTheMachine(t *testing.T) {
+	interfaces, _ := net.Interfaces()
+	want := cmp.Or(mainAddress(addressesOf(interfaces), netaddr.DefaultInterface()), netip.MustParseAddr("127.0.0.1"))
+	checkLocalAddress(t, "127.0.0.1", "http://0.0.0.0:1", want.String())
+}
+
+func TestMainAddress_IsTheOnlyOneOrThatOfTheDefaultRoute(t *testing.T) {
+	bridge, cable := ownAddress{netip.MustParseAddr("198.51.100.1"), "docker0"}, ownAddress{netip.MustParseAddr("192.0.2.7"), "eth0"}
+	both := []ownAddress{bridge, cable}
+	if mainAddress(both, "eth0") != cable.Addr || mainAddress(both[1:], "") != cable.Addr || mainAddress(both, "").IsValid() {
+		t.Errorf("got %v, %v and %v", mainAddress(both, "eth0"), mainAddress(both[1:], ""), mainAddress(both, ""))
 	}
-	t.Logf("the machine has %v", ownAddresses())
-	checkLocalAddress(t, "127.0.0.1", "http://0.0.0.0:1", want)
 }
