@@ -27,7 +27,7 @@ func TestHelp_BeginsWithCommonCommands(t *testing.T) {
 	if !regexp.MustCompile(`Common commands:\n  dev .*\n  server `).MatchString(first) || strings.Count(first, "\n") > 23 {
 		t.Errorf("the first screen is:\n%s", first)
 	}
-	for _, name := range []string{"apply", "release", "sync"} {
+	for _, name := range []string{"apply", "release", "sync", "enqueue", "work"} {
 		if !strings.Contains(first, "\n  "+name+" ") {
 			t.Errorf("%s is not among the common commands", name)
 		}

@@ -50,7 +50,7 @@ func main() {
 // newRoot returns the command kvorum.
 func newRoot() *cobra.Command {
 	root := clientcmd.New("kvorum", local.CAFiles()...)
-	root.Short = "A strongly consistent key-value store that speaks etcd's API"
+	root.Short = "Configuration, services, locks and job queues, in a store with etcd's API"
 
 	a := cli.Of(root)
 	a.Add(root, entries...)

@@ -38,7 +38,7 @@ var entries = []cli.Entry{
 	{New: folders.RestorePrefixCommand, Group: cli.GroupHistory, Places: cli.InKvorum},
 	{New: kv.CompactionCommand, Group: cli.GroupHistory, Places: cli.InKvorum | cli.InEtcdctl},
 
-	{New: dirs.LsCommand, Group: cli.GroupDirectories, Places: cli.InKvorum | cli.Common},
+	{New: dirs.LsCommand, Group: cli.GroupDirectories, Places: cli.InKvorum},
 	{New: dirs.TreeCommand, Group: cli.GroupDirectories, Places: cli.InKvorum},
 	{New: dirs.MkCommand, Group: cli.GroupDirectories, Places: cli.InKvorum},
 	{New: dirs.RmCommand, Group: cli.GroupDirectories, Places: cli.InKvorum},
@@ -58,8 +58,8 @@ var entries = []cli.Entry{
 	{New: locks.LockCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.InEtcdctl | cli.Common},
 	{New: locks.ElectCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.InEtcdctl},
 	{New: locks.ListCommand, Group: cli.GroupLocks, Places: cli.InKvorum},
-	{New: queues.EnqueueCommand, Group: cli.GroupLocks, Places: cli.InKvorum},
-	{New: queues.WorkCommand, Group: cli.GroupLocks, Places: cli.InKvorum},
+	{New: queues.EnqueueCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.Common},
+	{New: queues.WorkCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.Common},
 	{New: queues.Command, Group: cli.GroupLocks, Places: cli.InKvorum},
 
 	{New: auth.AuthCommand, Group: cli.GroupUsers, Places: cli.InKvorum | cli.InEtcdctl},
