@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +29,9 @@ const DefaultEndpoint = cluster.DefaultEndpoint
 
 // StepBytesMax is the largest transaction that clients can send with the default --max-request-bytes.
 const StepBytesMax = 2<<20 - 64<<10
+
+// FormBytesMax is the largest request that the v2 API accepts.
+const FormBytesMax = 10 << 20
 
 // Globals are the flags of all commands. Names, defaults and environment
 // variables are the same as in etcdctl.
@@ -117,6 +122,13 @@ func EndpointsOf(cmd *cobra.Command) []string {
 	}
 	endpoints, _ := flags.GetStringSlice("endpoints") // the flag has this type
 	return endpoints
+}
+
+// RequestBytesMax returns the limit of --max-request-bytes or its variable, for a command that reads its input before it connects.
+func (a *App) RequestBytesMax(cmd *cobra.Command) int {
+	value, _ := variableFor(cmd.Root().PersistentFlags(), "max-request-bytes")
+	variable, _ := strconv.ParseInt(value, 0, 0) // Config reports an invalid one
+	return cmp.Or(max(0, int(variable)), max(0, a.MaxRequestBytes), 2<<20)
 }
 
 // Config returns the configuration of a client according to the flags.

@@ -77,7 +77,9 @@ func TestBatch_IsOneEntryAndCanBeRepeated(t *testing.T) {
 
 		u.Match(request, `{"jobs":[{"max_length":501},{"max_length":501},{}]}`, 200, `"id":501},{"status":"refused","error":".* is full.*"id":502}`)
 		u.Want(request, `{"jobs":[{},`+body[len(`{"jobs":[`):], 413, "500 jobs")
-		u.Want(request, `{"jobs":[{},{"attempts":-1}]}`, 400, "element 2")
+		u.Want(request, `{"jobs":[{},{"attempts":-1}]}`, 400, "jobs[1] is invalid: attempts")
+		u.Want(request, `{"jobs":[{"body":"`+strings.Repeat("x", 256<<10+1)+`"}]}`, 413, "jobs[0]")
+		u.Want(request, strings.Repeat(" ", 4<<20)+body, 413, "split it")
 		u.Want(request, `{"jobs":[{"delay_seconds":9223372036854775807}]}`, 400, "delay")
 		u.Want(request, `{"jobs":[]}`, 400, "empty")
 		u.Want(request, `{"jobs":[{"id":""}]}`, 400, "id must not be empty")

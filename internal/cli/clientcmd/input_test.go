@@ -4,8 +4,11 @@ import (
 	"context"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
 )
@@ -51,4 +54,43 @@ type begun struct {
 func (b *begun) Read(p []byte) (int, error) {
 	b.interrupt()
 	return b.Reader.Read(p)
+}
+
+// endless repeats a text, and counts what has been read.
+type endless struct {
+	text string
+	read atomic.Int64
+}
+
+func (e *endless) Read(p []byte) (int, error) {
+	at := int(e.read.Add(int64(len(p)))) - len(p)
+	for i := range p {
+		p[i] = e.text[(at+i)%len(e.text)]
+	}
+	return len(p), nil
+}
+
+func TestInput_IsRefusedAtItsLimit(t *testing.T) {
+	for _, tt := range []struct {
+		root             *cobra.Command
+		line, text, want string
+	}{
+		{New("kvorum"), "put key", "x", "larger than 2097152 bytes"},
+		{New(Etcdctl), "put key --max-request-bytes=3000000", "x", "larger than 3000000 bytes"},
+		{New("kvorum"), "mk /key", "x", "larger than"},
+		{NewV2(), "set /key", "x", "larger than"},
+		{New("kvorum"), "txn", "x", "larger than"},
+		{New("kvorum"), "txn", "c(\"\")=\"0\"\n", "split the transaction"},
+		{New("kvorum"), "get key --user=root", "x", "longer than"},
+		{New("kvorum"), "user add ann --interactive=false", "x", "longer than"},
+	} {
+		var stderr strings.Builder
+		input := &endless{text: tt.text}
+		tt.root.SetArgs(append(strings.Fields(tt.line), "--endpoints=127.0.0.1:1"))
+		tt.root.SetIn(input)
+		tt.root.SetErr(&stderr)
+		if code := Run(t.Context(), tt.root); code == 0 || !strings.Contains(stderr.String(), tt.want) || input.read.Load() > 16<<20 {
+			t.Errorf("%s ends with %d after %d bytes: %s", tt.line, code, input.read.Load(), &stderr)
+		}
+	}
 }

@@ -50,9 +50,38 @@ func TerminalInput(cmd *cobra.Command) *os.File {
 	return nil
 }
 
-// ReadValue reads a value from standard input.
-func ReadValue(cmd *cobra.Command, key string) (string, error) {
-	b, err := UntilInterrupted(cmd, func() ([]byte, error) { return io.ReadAll(cmd.InOrStdin()) })
+// LineBytesMax limits a line of input that is a password or a command.
+const LineBytesMax = 1 << 20
+
+// Limited returns standard input. Reading more than bytesMax from it fails with an error that names the remedy.
+func Limited(cmd *cobra.Command, bytesMax int, remedy string) io.Reader {
+	tooLarge := &exit.Failure{Code: exit.Error, Err: fmt.Errorf("standard input is larger than %d bytes", bytesMax), Hint: remedy}
+	return &limited{cmd.InOrStdin(), bytesMax, tooLarge}
+}
+
+type limited struct {
+	input    io.Reader
+	room     int
+	tooLarge error
+}
+
+func (l *limited) Read(p []byte) (int, error) {
+	n, err := l.input.Read(p)
+	if l.room -= n; l.room < 0 {
+		return 0, l.tooLarge
+	}
+	return n, err
+}
+
+// ReadAll reads standard input, which is a value of at most bytesMax.
+func ReadAll(cmd *cobra.Command, bytesMax int) ([]byte, error) {
+	const remedy = "Store large data elsewhere, and its address in the key, or raise --max-request-bytes of the members and of put."
+	return UntilInterrupted(cmd, func() ([]byte, error) { return io.ReadAll(Limited(cmd, bytesMax, remedy)) })
+}
+
+// ReadValue is ReadAll for a value that must not be empty.
+func ReadValue(cmd *cobra.Command, key string, bytesMax int) (string, error) {
+	b, err := ReadAll(cmd, bytesMax)
 	if err != nil {
 		return "", Unread("the value", err)
 	}

@@ -67,6 +67,9 @@ func ReadLine(in io.Reader) (string, error) {
 		if err != nil {
 			return "", inputFailure(err)
 		}
+		if line.Len() > LineBytesMax {
+			return "", inputFailure(fmt.Errorf("its line is longer than %d bytes", LineBytesMax))
+		}
 	}
 }
 

@@ -40,17 +40,31 @@ func FitBatch(jobs []*queuepb.Job) int {
 	return len(jobs)
 }
 
+var errBatchTooLarge = kvstore.Errorf(http.StatusRequestEntityTooLarge,
+	"a request may have %d jobs with %d KiB in all: split it", BatchJobsMax, BatchBytesMax>>10)
+
 func checkBatch(jobs []*queuepb.Job) error {
 	if FitBatch(jobs) < len(jobs) {
-		return kvstore.Errorf(http.StatusRequestEntityTooLarge,
-			"a request may have %d jobs with %d KiB in all: split it", BatchJobsMax, BatchBytesMax>>10)
+		return errBatchTooLarge
 	}
-	for _, job := range jobs {
+	for i, job := range jobs {
 		if err := CheckJob(job); err != nil {
-			return err
+			return invalidElement(i, job, err)
 		}
 	}
 	return nil
+}
+
+// invalidElement names a job of a batch in its error.
+func invalidElement(index int, job *queuepb.Job, err error) error {
+	if LacksService(err) { // the client reacts to that code
+		return err
+	}
+	named := kvstore.Errorf(http.StatusBadRequest, "jobs[%d] is invalid: %v", index, err)
+	if named.Field = "jobs"; len(job.Body) > JobBytesMax {
+		named.Status = http.StatusRequestEntityTooLarge
+	}
+	return named
 }
 
 // EnqueueBatch has a member add jobs in their order. An error concerns all of them; see NeedsSingles.
@@ -129,7 +143,8 @@ type batchResult struct {
 
 // batchBody leaves room for the escapes of JSON.
 var batchBody = &route.Body{
-	Type: batchRequest{}, BytesMax: 8 * BatchBytesMax, Single: true, Example: `{"jobs":[{"body":"first"},{"body":"second"}]}`,
+	Type: batchRequest{}, BytesMax: 8 * BatchBytesMax, TooLarge: errBatchTooLarge, ElementsMax: BatchJobsMax,
+	Single: true, Example: `{"jobs":[{"body":"first"},{"body":"second"}]}`,
 }
 
 func (m *Module) servePutBatch(r *route.Request, name string) (any, error) {
@@ -169,14 +184,14 @@ func (b batchRequest) jobs() (jobs []*queuepb.Job, _ error) {
 		if j.ID != nil {
 			job.Key = []byte(*j.ID)
 		}
-		err := CheckJob(job)
+		var err error
 		if j.Body != "" && len(j.Binary) > 0 {
 			err = kvstore.Invalid("body", "excludes body_base64")
 		} else if j.ID != nil && *j.ID == "" {
 			err = kvstore.Invalid("id", "must not be empty")
 		}
 		if err != nil {
-			return nil, kvstore.Invalid("jobs", "has an invalid element %d: %v", i+1, err)
+			return nil, invalidElement(i, job, err)
 		}
 		jobs = append(jobs, job)
 	}

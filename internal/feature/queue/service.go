@@ -72,12 +72,17 @@ var (
 // Enqueue implements queuepb.QueuesServer.
 func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.PutResponse, error) {
 	jobs, isBatch := r.Jobs, len(r.Jobs) > 0
-	if !isBatch {
+	var invalid error
+	switch {
+	case !isBatch:
 		jobs = []*queuepb.Job{cmp.Or(r.Job, new(queuepb.Job))}
-	} else if r.Job != nil {
+		invalid = CheckJob(jobs[0])
+	case r.Job != nil:
 		return nil, status.Error(codes.InvalidArgument, "kvorum: a request has either a job or jobs")
+	default:
+		invalid = checkBatch(jobs)
 	}
-	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkBatch(jobs))
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"unicode"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/protocol/lists"
 	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
 
@@ -68,8 +69,13 @@ func (r *Request) Parse(known []Parameter) (err error) {
 // ReadBody returns the body, within the limit of Route.Body.
 func (r *Request) ReadBody() ([]byte, error) { return r.read(r.Route.Body) }
 
-func (r *Request) read(b *Body) ([]byte, error) {
-	body, err := io.ReadAll(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
+func (r *Request) read(b *Body) (body []byte, err error) {
+	limited := http.MaxBytesReader(r.Writer, r.Body, b.BytesMax)
+	if r.ContentLength > b.BytesMax {
+		_, err = io.Copy(io.Discard, limited) // many clients read no response while they are sending
+	} else {
+		body, err = io.ReadAll(limited)
+	}
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return nil, cmp.Or(b.TooLarge, TooLarge(b.BytesMax))
 	}
@@ -88,19 +94,24 @@ func TooLarge(bytesMax int64) error {
 // misspelled one does not act like a missing one.
 func (r *Request) Decode(into any) error {
 	b := r.Route.Body
-	d := json.NewDecoder(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
+	text, err := r.read(b)
+	if err != nil {
+		return err
+	}
+	if most := cmp.Or(b.ElementsMax, lists.ElementsMax); !lists.FitJSON(text, most) {
+		return cmp.Or[error](b.TooLarge, kvstore.Errorf(http.StatusRequestEntityTooLarge, "the body must not list more than %d elements", most))
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
 	if !b.Lenient {
 		d.DisallowUnknownFields()
 	}
-	err := d.Decode(into)
+	err = d.Decode(into)
 	if err == nil && b.Single && d.More() {
 		err = errors.New("it has more than one value")
 	}
 	switch {
 	case err == nil:
 		return nil
-	case b.TooLarge != nil && errors.As(err, new(*http.MaxBytesError)):
-		return b.TooLarge
 	case b.Example != "":
 		return kvstore.Errorf(http.StatusBadRequest, "the body must be %s: %.200s", b.Example, err)
 	default:

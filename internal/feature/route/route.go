@@ -123,8 +123,10 @@ type Body struct {
 	Type     any // a value of the type that Request.Decode fills; []byte if the route calls Request.ReadBody
 	BytesMax int64
 
-	// TooLarge, if not nil, is the error for a larger body. By default, ReadBody returns status 413, and Decode
-	// reports a malformed body.
+	// ElementsMax limits the elements of all arrays, which Decode counts first. The default is lists.ElementsMax.
+	ElementsMax int
+
+	// TooLarge, if not nil, is the error for a body beyond either limit. By default, that has status 413.
 	TooLarge error
 
 	Example string // valid JSON to show in the error for a malformed body; may be empty

@@ -278,7 +278,10 @@ func (c *conn) handleNow(s *stream, in []byte) bool {
 	c.mu.Unlock()
 	scratch := &c.in.scratch
 	scratch.b = append(scratch.b[:0], make([]byte, prefixBytes)...)
-	response, next, err := s.method.handle(s, in, scratch.b, false)
+	response, next, err := []byte(nil), Answer, s.checkLists(in)
+	if err == nil {
+		response, next, err = s.method.handle(s, in, scratch.b, false)
+	}
 	if next == Answer && err == nil {
 		scratch.b = response
 		err = s.prefix(response)

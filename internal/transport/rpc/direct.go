@@ -77,7 +77,7 @@ func (d *directConn) Invoke(ctx context.Context, path string, in, out any, o ...
 		return call.err
 	}
 	defer call.response.free()
-	return call.decode(call.response.b, response)
+	return call.unmarshal(call.response.b[prefixBytes:], response) // a direct call has no compressor
 }
 
 // newCall returns nil if the call must take the pipe.

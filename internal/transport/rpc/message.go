@@ -106,12 +106,25 @@ func (s *stream) decompress(b []byte) ([]byte, error) {
 	return bytes.Clone(buf.Bytes()), nil
 }
 
-// decode decodes the message of b, which begins with its prefix.
+// unpack returns the request in b, which begins with its prefix, if it may be decoded.
+func (s *stream) unpack(b []byte) ([]byte, error) {
+	request, err := s.decompress(b)
+	if err != nil {
+		return nil, err
+	}
+	return request, s.checkLists(request)
+}
+
+// decode decodes the request in b, which begins with its prefix.
 func (s *stream) decode(b []byte, v any) error {
-	b, err := s.decompress(b)
+	request, err := s.unpack(b)
 	if err != nil {
 		return err
 	}
+	return s.unmarshal(request, v)
+}
+
+func (s *stream) unmarshal(b []byte, v any) (err error) {
 	if m, ok := v.(proto.Message); ok && s.head.codec == nil {
 		err = proto.Unmarshal(b, m)
 	} else {

@@ -107,13 +107,17 @@ func (s *stream) fill(m *Messages, buf *buffer) error {
 	}
 	if buf.b[0] == 0 {
 		m.buf = buf
-		for range framed(buf.b) {
+		for one := range framed(buf.b) {
+			if err := s.checkLists(one[prefixBytes:]); err != nil {
+				m.clear()
+				return err
+			}
 			m.count++
 		}
 		return nil
 	}
 	defer buf.free()
-	body, err := s.decompress(buf.b)
+	body, err := s.unpack(buf.b)
 	if err == nil {
 		m.Add(func(out []byte) []byte { return append(out, body...) })
 	}

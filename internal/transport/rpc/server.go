@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 )
@@ -144,6 +145,8 @@ type method struct {
 	http   http.Handler // nil for gRPC methods
 	info   *grpc.StreamServerInfo
 	handle Handler // if not nil, serves protobuf requests instead of unary
+
+	request protoreflect.MessageDescriptor // nil if unknown
 }
 
 // Server serves the services that were registered with it.
@@ -218,13 +221,13 @@ func (s *Server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	info := grpc.ServiceInfo{Metadata: desc.Metadata}
 	for i := range desc.Methods {
 		d := &desc.Methods[i]
-		s.methods["/"+desc.ServiceName+"/"+d.MethodName] = &method{impl: impl, unary: d}
+		s.methods["/"+desc.ServiceName+"/"+d.MethodName] = &method{impl: impl, unary: d, request: requestType(desc.ServiceName, d.MethodName)}
 		info.Methods = append(info.Methods, grpc.MethodInfo{Name: d.MethodName})
 	}
 	for i := range desc.Streams {
 		d := &desc.Streams[i]
 		path := "/" + desc.ServiceName + "/" + d.StreamName
-		s.methods[path] = &method{impl: impl, stream: d, info: &grpc.StreamServerInfo{
+		s.methods[path] = &method{impl: impl, stream: d, request: requestType(desc.ServiceName, d.StreamName), info: &grpc.StreamServerInfo{
 			FullMethod: path, IsClientStream: d.ClientStreams, IsServerStream: d.ServerStreams,
 		}}
 		info.Methods = append(info.Methods, grpc.MethodInfo{

@@ -58,7 +58,7 @@ func (s *stream) runUnary(w *worker) (*buffer, error) {
 }
 
 func (s *stream) runHandler(in []byte) (*buffer, error) {
-	in, err := s.decompress(in)
+	in, err := s.unpack(in)
 	if err != nil {
 		return nil, err
 	}

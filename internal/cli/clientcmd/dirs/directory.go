@@ -180,7 +180,7 @@ that create the same file, one succeeds.`,
 			case len(args) == 2:
 				form.Set("value", args[1])
 			default:
-				value, err := tty.ReadValue(cmd, "PATH")
+				value, err := tty.ReadValue(cmd, "PATH", cli.FormBytesMax)
 				if err != nil {
 					return err
 				}

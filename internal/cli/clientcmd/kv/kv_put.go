@@ -101,7 +101,7 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 			if expires && (flags.lease != "0" || flags.ignoreLease) {
 				return exit.BadArgsf("--ttl gives the key a lease of its own, so it cannot be combined with --lease or --ignore-lease")
 			}
-			op, err := flags.op(a, args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
+			op, err := flags.op(a, args, func() (string, error) { return tty.ReadValue(cmd, "KEY", a.RequestBytesMax(cmd)) })
 			if err != nil {
 				return err
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/protocol/lists"
 	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
@@ -59,8 +60,10 @@ END`,
 					fmt.Fprintln(cmd.OutOrStdout(), text)
 				}
 			}
+			// An escape such as \x00 has four characters for one byte.
+			input := tty.Limited(cmd, 4*a.RequestBytesMax(cmd), "Split the transaction, or raise --max-request-bytes of the members and of txn.")
 			txn, err := tty.UntilInterrupted(cmd, func() (txnText, error) {
-				return readTxn(a, cmd.InOrStdin(), interactive || a.Called == cli.Etcdctl, prompt)
+				return readTxn(a, input, interactive || a.Called == cli.Etcdctl, prompt)
 			})
 			if err != nil {
 				return err
@@ -146,8 +149,11 @@ func readTxn(a *cli.App, r io.Reader, strict bool, prompt func(string)) (txnText
 // readBlock calls each for the lines before the next empty one. The end of the input terminates only the last block, and
 // only after a whole line: a request that was cut off may mean something else.
 func readBlock(r *bufio.Reader, name string, last bool, each func(string) error) error {
-	for {
+	for range lists.ElementsMax {
 		line, err := r.ReadString('\n')
+		if exit.IsFailure(err) {
+			return err
+		}
 		if last && errors.Is(err, io.EOF) && strings.TrimSpace(line) == "" {
 			return nil
 		}
@@ -166,6 +172,7 @@ func readBlock(r *bufio.Reader, name string, last bool, each func(string) error)
 			return exit.InvalidInputf("%w", err)
 		}
 	}
+	return exit.InvalidInputf("the %s have %d lines or more: split the transaction", name, lists.ElementsMax)
 }
 
 // parseCompare parses a line such as: mod("key") > "0"

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/clientcmd/child"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
@@ -321,10 +322,13 @@ type textLine struct {
 func readLines(ctx context.Context, r io.Reader) <-chan textLine {
 	lines := make(chan textLine)
 	go func() {
-		for in := bufio.NewReader(r); ; {
-			text, err := in.ReadString('\n')
+		for in := bufio.NewReaderSize(r, tty.LineBytesMax); ; {
+			text, err := in.ReadSlice('\n')
+			if err == bufio.ErrBufferFull {
+				err = fmt.Errorf("it is longer than %d bytes", tty.LineBytesMax)
+			}
 			select {
-			case lines <- textLine{text, err}:
+			case lines <- textLine{string(text), err}:
 			case <-ctx.Done():
 				return
 			}

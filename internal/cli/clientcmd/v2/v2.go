@@ -275,7 +275,7 @@ func v2Value(cmd *cobra.Command, args []string, i int) (string, error) {
 		return args[i], nil
 	}
 	if tty.TerminalInput(cmd) == nil {
-		text, err := tty.UntilInterrupted(cmd, func() ([]byte, error) { return io.ReadAll(cmd.InOrStdin()) })
+		text, err := tty.ReadAll(cmd, cli.FormBytesMax)
 		if err != nil {
 			return "", tty.Unread("the value", err)
 		}

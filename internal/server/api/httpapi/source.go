@@ -7,6 +7,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/lists"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -18,7 +19,7 @@ const (
 )
 
 var (
-	errBodyTooLarge = invalid("the request is larger than %d MiB: use the kvorum command", bodyBytesMax>>20)
+	errBodyTooLarge = invalid("the request is larger than %d MiB or %d keys: use the kvorum command", bodyBytesMax>>20, lists.ElementsMax)
 	errTooManyKeys  = invalid("the keys and values exceed %d MiB: use the kvorum command", sourceBytesMax>>20)
 )
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/commandpb"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/lists"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -436,10 +437,7 @@ func emptyPattern(err error) error {
 // readJSON decodes the body of a request into v.
 func readJSON(r *http.Request, v any) error {
 	body, err := io.ReadAll(io.LimitReader(r.Body, bodyBytesMax+1))
-	if err == nil && len(body) <= bodyBytesMax {
-		err = json.Unmarshal(body, v)
-	}
-	if err != nil || len(body) > bodyBytesMax {
+	if err != nil || len(body) > bodyBytesMax || !lists.FitJSON(body, lists.ElementsMax) || json.Unmarshal(body, v) != nil {
 		return refuse(http.StatusBadRequest, "Invalid JSON in request body.")
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/protocol/lists"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -153,6 +154,9 @@ func readPeerURLs(w http.ResponseWriter, r *http.Request) ([]string, bool) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyBytesMax))
 	var asked struct {
 		PeerURLs []string `json:"peerURLs"`
+	}
+	if err == nil && !lists.FitJSON(body, lists.ElementsMax) {
+		err = fault.RequestTooLarge
 	}
 	if err == nil {
 		err = json.Unmarshal(body, &asked)

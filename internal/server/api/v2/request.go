@@ -110,7 +110,7 @@ func parse(method, query, contentType string, body []byte) (request, *refusal) {
 	return q, rejectIgnoredBody(method, f, contentType, body)
 }
 
-// form is the known parameters, those of the body first. The first one of a name counts.
+// form is the known parameters, those of the body first. It has only the first one of each name.
 type form []parameter
 
 type parameter struct{ name, value string }
@@ -204,7 +204,9 @@ func (f form) read(text string) (form, error) {
 				first = err
 			}
 		case known(name):
-			f = append(f, parameter{name, value})
+			if _, isRepeated := f.get(name); !isRepeated {
+				f = append(f, parameter{name, value})
+			}
 		}
 	}
 	return f, first
