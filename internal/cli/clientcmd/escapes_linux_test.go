@@ -30,7 +30,7 @@ func TestOutput_EscapesControlCharactersOnlyOnATerminal(t *testing.T) {
 	screen := bufio.NewReader(user)
 	for _, line := range []string{
 		"ls /dir", "get /dir/ --prefix", "get /value", "get /value -w protobuf", "user list", "role list", "role get TEXT",
-		"user get TEXT --detail", "queues cat q 1", "ls /missing/TEXT",
+		"user get TEXT --detail", "queues cat q 1", "ls /missing-TEXT",
 	} {
 		var piped strings.Builder
 		if run(line, &piped); !strings.Contains(piped.String(), text) {
