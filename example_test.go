@@ -10,7 +10,7 @@ import (
 
 func Example() {
 	ctx := context.Background()
-	server, err := kvorum.Start(ctx, kvorum.Config{}) // in a temporary directory
+	server, err := kvorum.Start(ctx, kvorum.Config{Temporary: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -31,12 +31,12 @@ func Example() {
 // The second server adds itself to the cluster of the first.
 func ExampleStart_join() {
 	ctx := context.Background()
-	first, err := kvorum.Start(ctx, kvorum.Config{Name: "first"})
+	first, err := kvorum.Start(ctx, kvorum.Config{Temporary: true, Name: "first"})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer first.Close()
-	second, err := kvorum.Start(ctx, kvorum.Config{Name: "second", Join: first.PeerURLs()})
+	second, err := kvorum.Start(ctx, kvorum.Config{Temporary: true, Name: "second", Join: first.PeerURLs()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -10,8 +10,8 @@
 //	client := server.Client() // etcd's clientv3, without a socket
 //	_, err = client.Put(ctx, "greeting", "hello")
 //
-// The zero Config is a server for a test or an experiment: the only member of its
-// cluster, on free ports of the loopback interface, with a temporary directory.
+// Config{Temporary: true} is a server for a test or an experiment: the only member of its
+// cluster, on free ports of the loopback interface, whose data ends with it.
 // Package kvorumtest starts whole clusters and breaks them.
 //
 // Servers share nothing: a program can run any number of them. They leave alone
@@ -41,14 +41,16 @@ import (
 	"github.com/kvorum/kvorum/internal/server"
 )
 
-// Config describes a server. Every field is optional.
+// Config describes a server. It needs either DataDir or Temporary; the other fields are optional.
 type Config struct {
 	// Name is the member's name, which must be unique in its cluster. Default: "default".
 	Name string
 
-	// DataDir is the directory for the data of this member alone. Default: a
-	// temporary directory, which is removed when the server ends.
+	// DataDir is the directory for the data of this member alone.
 	DataDir string
+
+	// Temporary keeps the data in a temporary directory instead, which is deleted when the server ends.
+	Temporary bool
 
 	// ListenClientURLs and ListenPeerURLs are the addresses for clients and for
 	// other members, such as "http://10.0.0.1:2379". Port 0 is a free port, a new one
@@ -128,10 +130,19 @@ func Start(ctx context.Context, c Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	switch {
+	case c.Temporary && settings.HasDataDir():
+		return nil, errors.New("kvorum: Config has both a data directory and Temporary: remove one of them")
+	case !settings.HasDataDir() && (!c.Temporary || settings.DataDir != temporary):
+		return nil, errors.New("kvorum: Config has no data directory: set DataDir, or Temporary for data that is deleted when the server ends")
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	for _, note := range notes {
+		if note.Level >= slog.LevelError {
+			return nil, errors.New(note.Text)
+		}
 		c.Logger.Log(ctx, note.Level, note.Text)
 	}
 

@@ -76,9 +76,22 @@ func temporaryDirs(t *testing.T) func() []string {
 	}
 }
 
-func TestStart_ZeroConfigLeavesNothing(t *testing.T) {
+func TestStart_RequiresOnePlaceForTheData(t *testing.T) {
+	dir := t.TempDir()
+	for _, c := range []kvorum.Config{
+		{}, {Flags: []string{"--data-dir="}}, {DataDir: dir, Temporary: true}, {Flags: []string{"--data-dir=" + dir}, Temporary: true},
+	} {
+		if s, err := kvorum.Start(t.Context(), c); err == nil {
+			t.Errorf("%+v has started a server: %v", c, s.Close())
+		} else if !strings.Contains(err.Error(), "Temporary") {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestStart_TemporaryLeavesNothing(t *testing.T) {
 	temporary := temporaryDirs(t)
-	s := start(t, kvorum.Config{})
+	s := start(t, kvorum.Config{Temporary: true})
 	put(t, s.Client(), "a", "1")
 	if n := len(temporary()); n != 1 {
 		t.Errorf("%d temporary directories", n)
@@ -106,7 +119,7 @@ func TestStart_SeveralServers(t *testing.T) {
 	const servers = 5
 	var g sync.WaitGroup
 	for i := range servers {
-		s := start(t, kvorum.Config{})
+		s := start(t, kvorum.Config{Temporary: true})
 		g.Go(func() {
 			value := fmt.Sprint(i)
 			if _, err := s.Client().Put(t.Context(), "a", value); err != nil {
@@ -141,7 +154,7 @@ func TestStart_KeepsData(t *testing.T) {
 	if got := get(t, s.Client(), "a"); got != "1" {
 		t.Errorf("after a restart a is %q", got)
 	}
-	joined := start(t, kvorum.Config{Name: "b", Join: s.PeerURLs()})
+	joined := start(t, kvorum.Config{Temporary: true, Name: "b", Join: s.PeerURLs()})
 	<-joined.Ready()
 	if got := get(t, joined.Client(), "a"); got != "1" {
 		t.Errorf("on the new member a is %q", got)
@@ -179,6 +192,7 @@ func TestStart_FilesArePrivate(t *testing.T) {
 // Client needs no certificate, although the ports accept clients with one only.
 func TestClient_ReachesServerWithTLS(t *testing.T) {
 	s := start(t, kvorum.Config{
+		Temporary:        true,
 		ListenClientURLs: []string{"https://127.0.0.1:0"},
 		ListenPeerURLs:   []string{"https://127.0.0.1:0"},
 		Flags:            []string{"--auto-tls", "--client-cert-allowed-cn=operator", "--peer-auto-tls"},
@@ -211,11 +225,11 @@ func TestStart_Fails(t *testing.T) {
 		c    kvorum.Config
 		want string
 	}{
-		{"unknown flag", kvorum.Config{Flags: []string{"--quota-backend-byte=1"}}, "did you mean quota-backend-bytes"},
-		{"port in use", kvorum.Config{ListenPeerURLs: []string{"http://" + taken.Addr().String()}}, "in use"},
+		{"unknown flag", kvorum.Config{Temporary: true, Flags: []string{"--quota-backend-byte=1"}}, "did you mean quota-backend-bytes"},
+		{"port in use", kvorum.Config{Temporary: true, ListenPeerURLs: []string{"http://" + taken.Addr().String()}}, "in use"},
 		{"no directory", kvorum.Config{DataDir: file}, "data directory"},
-		{"name taken", kvorum.Config{Name: "default", Join: busy.PeerURLs()}, "the name default belongs to member"},
-		{"wrong cluster", kvorum.Config{Flags: []string{"--initial-cluster=other=http://127.0.0.1:1"}}, "is not in --initial-cluster"},
+		{"name taken", kvorum.Config{Temporary: true, Name: "default", Join: busy.PeerURLs()}, "the name default belongs to member"},
+		{"wrong cluster", kvorum.Config{Temporary: true, Flags: []string{"--initial-cluster=other=http://127.0.0.1:1"}}, "is not in --initial-cluster"},
 	} {
 		s, err := kvorum.Start(t.Context(), tt.c)
 		if err == nil {
@@ -241,7 +255,7 @@ func TestStart_ContextEnds(t *testing.T) {
 	defer silent.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	log := &trigger{text: "looking for the cluster to join", action: cancel}
-	s, err := kvorum.Start(ctx, kvorum.Config{Join: []string{silent.Addr().String()}, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	s, err := kvorum.Start(ctx, kvorum.Config{Temporary: true, Join: []string{silent.Addr().String()}, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	if err == nil {
 		s.Close()
 	}
@@ -251,7 +265,7 @@ func TestStart_ContextEnds(t *testing.T) {
 
 	// Afterwards.
 	ctx, cancel = context.WithCancel(t.Context())
-	if s, err = kvorum.Start(ctx, kvorum.Config{}); err != nil {
+	if s, err = kvorum.Start(ctx, kvorum.Config{Temporary: true}); err != nil {
 		t.Fatal(err)
 	}
 	cancel()
@@ -265,7 +279,7 @@ func TestStart_ContextEnds(t *testing.T) {
 
 // An initial member cannot be ready without a majority, but can be closed.
 func TestClose_BeforeReady(t *testing.T) {
-	s := start(t, kvorum.Config{Name: "a", ListenPeerURLs: []string{"http://127.0.0.1:0"}, Flags: []string{
+	s := start(t, kvorum.Config{Temporary: true, Name: "a", ListenPeerURLs: []string{"http://127.0.0.1:0"}, Flags: []string{
 		"--initial-cluster=a=http://127.0.0.1:0,b=http://127.0.0.1:1",
 	}})
 	if err := s.Close(); err != nil {

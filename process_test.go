@@ -20,7 +20,7 @@ func process() (settings [4]uint64) {
 
 func TestStart_LeavesTheProcessToItsProgram(t *testing.T) {
 	before := process()
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}

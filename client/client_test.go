@@ -22,7 +22,7 @@ import (
 
 // TestMain starts the server of the examples.
 func TestMain(m *testing.M) {
-	server, err := kvorum.Start(context.Background(), kvorum.Config{})
+	server, err := kvorum.Start(context.Background(), kvorum.Config{Temporary: true})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"strings"
 
@@ -87,6 +88,9 @@ func (s *Server) IsSet(name string) bool {
 	return ok
 }
 
+// HasDataDir reports whether a flag, a variable or a file names the data directory. An empty value selects the default.
+func (s *Server) HasDataDir() bool { return s.given["data-dir"].text != "" }
+
 // File returns the path of the configuration file, or "".
 func (s *Server) File() string { return s.given["config-file"].text }
 
@@ -108,12 +112,16 @@ func Inspect(args, env []string, called string) (Report, error) {
 	if errors.Is(err, ErrHelp) || errors.Is(err, ErrVersion) {
 		return Report{}, err
 	}
-	r := Report{Notes: p.notes, server: s, locate: p.locate}
-	for i := range r.Notes {
-		r.Notes[i].Text = p.locate(r.Notes[i].Text)
-	}
+	r := Report{server: s, locate: p.locate}
 	for _, e := range flatten(err) {
 		r.Errors = append(r.Errors, p.locate(strings.TrimPrefix(e.Error(), "config: ")))
+	}
+	for _, n := range p.notes {
+		if n.Text = p.locate(n.Text); n.Level >= slog.LevelError {
+			r.Errors = append(r.Errors, n.Text)
+		} else {
+			r.Notes = append(r.Notes, n)
+		}
 	}
 	r.Settings = s.Effective()
 	return r, nil

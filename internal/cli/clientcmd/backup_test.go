@@ -14,7 +14,7 @@ import (
 
 func TestBackup(t *testing.T) {
 	t.Setenv("KVORUM_BACKUP_TO", "")
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestBackupNow_RespectsTheDestination(t *testing.T) {
 	}
 	dir, public := t.TempDir(), key.Recipient().String()
 	endpoints := func(flags ...string) string {
-		s, err := kvorum.Start(t.Context(), kvorum.Config{Flags: flags})
+		s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true, Flags: flags})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -35,7 +35,7 @@ func TestCommands_WaitForServer(t *testing.T) {
 				t.Fatalf("%q, %v", notice, err)
 			}
 			url := "http://" + address
-			s, err := kvorum.Start(t.Context(), kvorum.Config{ListenClientURLs: []string{url}})
+			s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true, ListenClientURLs: []string{url}})
 			if err != nil {
 				t.Fatal(err)
 			}

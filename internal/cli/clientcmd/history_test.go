@@ -12,7 +12,7 @@ import (
 
 // A configuration is changed by mistake, the mistake is found, and undone.
 func TestHistory_UndoAMistake(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestMember_NamedLikeAnID(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{Name: "db1"})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true, Name: "db1"})
 	if err != nil {
 		t.Fatal(err)
 	}

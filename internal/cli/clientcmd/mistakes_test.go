@@ -10,7 +10,7 @@ import (
 
 // Each command is typed as people do, and gets the right result or a message that names the remedy.
 func TestMistakes(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{Name: "m1"})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true, Name: "m1"})
 	if err != nil {
 		t.Fatal(err)
 	}

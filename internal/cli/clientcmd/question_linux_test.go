@@ -14,7 +14,7 @@ import (
 
 // On a terminal, restore-prefix shows what it would change, and asks.
 func TestRestorePrefix_Asks(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 
 func TestTop_RefreshesATerminalAndRestoresIt(t *testing.T) {
 	t.Setenv("TERM", "xterm")
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -116,7 +116,7 @@ func TestArchiver_LeaderEndsDuringUpload(t *testing.T) {
 func TestArchiver_DeletesOldBackups(t *testing.T) {
 	testenv.Parallel(t)
 	dir := t.TempDir()
-	s, err := kvorum.Start(t.Context(), kvorum.Config{Flags: []string{"--backup-to=" + dir, "--backup-interval=1s", "--backup-keep=1"}})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true, Flags: []string{"--backup-to=" + dir, "--backup-interval=1s", "--backup-keep=1"}})
 	must(t, err)
 	defer s.Close()
 	a := open(t, dir)
@@ -198,7 +198,8 @@ func TestArchiver_ContinuesOnceTheArchiveIsBack(t *testing.T) {
 			bucket.Refuse(refused...)
 			var log buffer
 			s, err := kvorum.Start(t.Context(), kvorum.Config{
-				Flags: []string{"--backup-to=" + bucket.Location, "--backup-interval=1s"}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+				Temporary: true,
+				Flags:     []string{"--backup-to=" + bucket.Location, "--backup-interval=1s"}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 			})
 			must(t, err)
 			defer s.Close()

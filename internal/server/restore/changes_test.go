@@ -54,7 +54,7 @@ func restored(t *testing.T, o restore.ArchiveOptions) (keys string, r restore.Re
 func TestFromArchive_RestoresAnyStateBetweenBackups(t *testing.T) {
 	testenv.Full(t)
 	bucket := s3server.New(t)
-	s := start(t, kvorum.Config{Flags: []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}})
+	s := start(t, kvorum.Config{Temporary: true, Flags: []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}})
 	a := archiveIn(t, bucket.Location)
 	awaitSaved(t, a, 1)
 	c := s.Client()
@@ -129,7 +129,7 @@ func TestFromArchive_MissingChanges(t *testing.T) {
 	testenv.Parallel(t)
 	bucket := s3server.New(t)
 	flags := []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}
-	first := start(t, kvorum.Config{Flags: flags})
+	first := start(t, kvorum.Config{Temporary: true, Flags: flags})
 	a := archiveIn(t, bucket.Location)
 	awaitSaved(t, a, put(t, first.Client(), "a"))
 	bucket.Refuse("GET", "PUT")

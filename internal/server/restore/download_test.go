@@ -30,7 +30,7 @@ func (r *brokenResponse) Write(b []byte) (int, error) {
 func TestFromArchive_ReadsAgainAfterHalfABackup(t *testing.T) {
 	testenv.Parallel(t)
 	bucket := s3server.New(t)
-	s := start(t, kvorum.Config{})
+	s := start(t, kvorum.Config{Temporary: true})
 	value := make([]byte, 1<<20)
 	rand.Read(value) // cannot be compressed
 	_, err := s.Client().Put(t.Context(), "large", string(value))
@@ -61,7 +61,7 @@ func TestFromArchive_ReadsAgainAfterHalfABackup(t *testing.T) {
 func TestFromArchive_OutlastsAnOutage(t *testing.T) {
 	testenv.Full(t)
 	bucket := s3server.New(t)
-	s := start(t, kvorum.Config{})
+	s := start(t, kvorum.Config{Temporary: true})
 	addBackup(t, archiveIn(t, bucket.Location), s.Client(), noon, put(t, s.Client(), "a"))
 
 	const sdkAttempts = 3
@@ -89,7 +89,7 @@ func TestFromArchive_OutlastsAnOutage(t *testing.T) {
 func TestFromArchive_ReportsTheTimeOfARevisionAndReadsTheBackupOnce(t *testing.T) {
 	testenv.Full(t)
 	bucket := s3server.New(t)
-	s := start(t, kvorum.Config{Flags: []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}})
+	s := start(t, kvorum.Config{Temporary: true, Flags: []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}})
 	a := archiveIn(t, bucket.Location)
 	awaitSaved(t, a, 1)
 	o := fromArchive(bucket.Location, t.TempDir())

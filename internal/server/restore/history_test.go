@@ -58,12 +58,13 @@ func TestFromArchive_IgnoresAnEmptyServer(t *testing.T) {
 	t.Parallel()
 	backups := t.TempDir()
 	a := archiveIn(t, backups)
-	c := start(t, kvorum.Config{Flags: backupFlags(backups)}).Client()
+	c := start(t, kvorum.Config{Temporary: true, Flags: backupFlags(backups)}).Client()
 	awaitBranches(t, a, put(t, c, "a"))
 
 	log := &logWatch{text: "there is no recent backup"}
 	empty := start(t, kvorum.Config{
-		Flags: backupFlags(backups, "--backup-keep=1"), Logger: slog.New(slog.NewTextHandler(log, nil)),
+		Temporary: true,
+		Flags:     backupFlags(backups, "--backup-keep=1"), Logger: slog.New(slog.NewTextHandler(log, nil)),
 	})
 	for range 5 {
 		put(t, empty.Client(), "x")
@@ -123,7 +124,7 @@ func TestRun_ContinuesTheDestinationOfTheSnapshot(t *testing.T) {
 	t.Parallel()
 	backups := t.TempDir()
 	a := archiveIn(t, backups)
-	s := start(t, kvorum.Config{Flags: backupFlags(backups)})
+	s := start(t, kvorum.Config{Temporary: true, Flags: backupFlags(backups)})
 	o := options(t, save(t, s.Client()))
 	put(t, s.Client(), "a")
 	awaitBranches(t, a, put(t, s.Client(), "b"))
@@ -185,7 +186,7 @@ func TestTry_ComparesHashes(t *testing.T) {
 	t.Parallel()
 	backups, temporary := t.TempDir(), t.TempDir()
 	a := archiveIn(t, backups)
-	s := start(t, kvorum.Config{Flags: backupFlags(backups)})
+	s := start(t, kvorum.Config{Temporary: true, Flags: backupFlags(backups)})
 	awaitBranches(t, a, 1)
 	put(t, s.Client(), "a")
 	revision := put(t, s.Client(), "a")

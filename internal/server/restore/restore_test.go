@@ -86,7 +86,7 @@ func put(t *testing.T, c *clientv3.Client, key string) int64 {
 
 // filledServer returns a server with some history, of which a part is compacted.
 func filledServer(t *testing.T) *kvorum.Server {
-	s := start(t, kvorum.Config{Flags: []string{"--bcrypt-cost=4"}})
+	s := start(t, kvorum.Config{Temporary: true, Flags: []string{"--bcrypt-cost=4"}})
 	for i := range 20 {
 		put(t, s.Client(), fmt.Sprint("k", i%7))
 	}

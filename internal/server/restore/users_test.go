@@ -36,7 +36,7 @@ func TestFromArchive_NeverReopensAccessSilently(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	backups, ctx := t.TempDir(), t.Context()
-	s := start(t, kvorum.Config{ListenClientURLs: []string{"http://127.0.0.1:0"},
+	s := start(t, kvorum.Config{Temporary: true, ListenClientURLs: []string{"http://127.0.0.1:0"},
 		Flags: []string{"--backup-to=" + backups, "--backup-changes-interval=1s", "--bcrypt-cost=4"}})
 	a, c := archiveIn(t, backups), s.Client()
 	done := func(_ any, err error) { t.Helper(); must(t, err) }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestNoSuchKey(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	s, err := kvorum.Start(t.Context(), kvorum.Config{Temporary: true})
 	if err != nil {
 		t.Fatal(err)
 	}
