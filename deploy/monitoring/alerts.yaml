@@ -242,7 +242,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} would fail after a restart or as the leader
           description: Do not restart it yet. "kvorum doctor" and its log name the certificate, address or setting, and the remedy.
-          findings: certificate-unusable certificate-rejected configuration-invalid configuration-harmful address-lost address-public address-temporary member-quota-low backups-at-risk
+          findings: certificate-unusable certificate-rejected configuration-invalid configuration-harmful configuration-misspelt address-lost address-public address-temporary member-quota-low backups-at-risk
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#risks-of-a-restart
 
       - alert: KvorumBackupsFailing

@@ -15,6 +15,7 @@
 package config
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -33,6 +34,7 @@ import (
 type Server struct {
 	given       map[string]given // where the values come from; the others are defaults
 	derivedHost string           // see DerivedHost
+	misspelt    []string         // see Misspelt
 
 	Witness bool // see ParseWitness
 
@@ -316,6 +318,7 @@ func newParser(s *Server, env []string, called string) *parser {
 		home:    homeOf(env, called),
 		address: routeAddress,
 		named:   netaddr.Named,
+		asEtcd:  s.EtcdLayout,
 	}
 }
 
@@ -327,17 +330,19 @@ func (p *parser) parse(s *Server, args, env []string) error {
 	variables := p.readVariables(env)
 
 	overrides, file := slices.Concat(variables, flags), fileNamed(flags, variables)
-	if file == "" {
-		return p.merge(s, overrides)
-	}
-	if err := p.readFile(file); err != nil {
-		return err
+	if file != "" {
+		if err := p.readFile(file); err != nil {
+			return err
+		}
 	}
 	if p.isGiven("data-dir") {
 		overrides = slices.DeleteFunc(overrides, func(g given) bool { return isUnusedUnitDefault(g, env) })
 	}
 	err = p.merge(s, overrides)
-	p.compareWithEtcd(s, file, overrides)
+	p.checkMistakes(s, overrides)
+	if file != "" {
+		p.compareWithEtcd(s, file, overrides)
+	}
 	return err
 }
 
@@ -370,6 +375,10 @@ func (p *parser) apply(s *Server) error {
 		if why := g.ambiguity(row.value); why != "" {
 			p.note(slog.LevelWarn, "%s: %s", g.from, why)
 		}
+		if !row.secret && slices.ContainsFunc(append([]string{g.text}, g.items...), unexpanded.MatchString) {
+			p.note(slog.LevelWarn, "%s=%s is used literally: write a path without $ and ~", g.from,
+				hidePasswords(cmp.Or(g.text, strings.Join(g.items, ","))))
+		}
 		if row.note != "" {
 			p.note(slog.LevelWarn, "%s", row.note)
 		}
@@ -383,15 +392,17 @@ func (p *parser) apply(s *Server) error {
 
 // parser collects the given values from all sources before any is validated.
 type parser struct {
-	table   []group
-	given   map[string]given // by the name of the setting
-	gates   map[Gate]bool    // set by flags that --feature-gates has replaced
-	removed map[string]given // flags without a replacement that a new member cannot ignore
-	notes   []Note
-	home    func(name string) (string, error)                        // default data directory of a member
-	address func(to ...string) (string, error)                       // address of this machine, as seen from the given ones
-	named   func(ctx context.Context, name string) ([]string, error) // addresses of this machine with a name
+	table    []group
+	given    map[string]given // by the name of the setting
+	gates    map[Gate]bool    // set by flags that --feature-gates has replaced
+	removed  map[string]given // flags without a replacement that a new member cannot ignore
+	misspelt []string         // see unknown
+	notes    []Note
+	home     func(name string) (string, error)                        // default data directory of a member
+	address  func(to ...string) (string, error)                       // address of this machine, as seen from the given ones
+	named    func(ctx context.Context, name string) ([]string, error) // addresses of this machine with a name
 
+	asEtcd         bool // the program is called etcd
 	clearByDefault bool // members use TLS only if a setting asks for it, as in etcd
 }
 

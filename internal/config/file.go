@@ -6,18 +6,20 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // readFile reads a configuration file in etcd's format: YAML (or JSON, which is
 // YAML) with the names of the flags and some nested blocks as keys.
 func (p *parser) readFile(path string) error {
-	data, err := os.ReadFile(path)
+	data, err := readonce.File(path)
 	if err != nil {
 		return fmt.Errorf("config: --config-file: %w", err)
 	}
@@ -141,7 +143,7 @@ func (r *fileReader) mapping(within string, m *yaml.Node) {
 			r.mapping(full+".", node)
 		case within == "" && r.blocks[full] && node.Tag == "!!null":
 		case !known:
-			r.p.note(slog.LevelWarn, "%s: unknown setting is ignored%s", at, suggest(full, sortedKeys(r.keys)))
+			r.p.unknown(at+": unknown setting", r.meant(within, key.Value), suggest(full, sortedKeys(r.keys)))
 		case name == "config-file":
 			r.p.note(slog.LevelWarn, "%s: ignored in a configuration file", at)
 		case isEmpty(node):
@@ -163,6 +165,24 @@ func (r *fileReader) mapping(within string, m *yaml.Node) {
 			r.refuse(at, "expected a value, not a block")
 		}
 	}
+}
+
+// meant returns the key or block that an unknown key nearly matches, or "". Within a block, the name of the block is not compared,
+// because its length would permit too many differences. A setting that is indented into a block by mistake matches too.
+func (r *fileReader) meant(within, key string) string {
+	var known []string
+	for _, full := range slices.Concat(sortedKeys(r.keys), sortedKeys(r.blocks)) {
+		if name, ok := strings.CutPrefix(full, within); ok {
+			known = append(known, name)
+		}
+	}
+	if name := nearlyMatching(key, known); name != "" {
+		return within + name
+	}
+	if slices.ContainsFunc(r.p.rows(), func(row setting) bool { return row.name == key }) {
+		return key + ", which belongs outside the block"
+	}
+	return ""
 }
 
 func target(node *yaml.Node) *yaml.Node {

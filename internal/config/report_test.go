@@ -38,7 +38,7 @@ invalid value "maybe" for flag -enable-v2: must be true or false
 invalid value "1" for variable KVORUM_TLS_MAX_VERSION: must be TLS1.2 or TLS1.3; older versions are not secure
 --election-timeout=300ms must be at least five times --heartbeat-interval=100ms, so that a late heartbeat does not cause an election (election-timeout: FILE:3, heartbeat-interval: FILE:2)
 --cert-file and --key-file must be set together (cert-file: FILE:5)
-FILE:6: dat-dir: unknown setting is ignored: did you mean data-dir?
+FILE:6: dat-dir: unknown setting nearly matches data-dir: correct the name, or remove it
 --max-wals has no effect: the log deletes files that it no longer needs (max-wals: FILE:7)`
 	if diff := cmp.Diff(want, strings.ReplaceAll(got, file, "FILE")); diff != "" {
 		t.Error(diff)

@@ -89,6 +89,10 @@ func (p *parser) reject(s *Server, row setting, g given, err error) error {
 	return nil
 }
 
+// unexpanded matches a home directory or a variable that no shell has expanded. Files, systemd and container runtimes pass them on
+// literally, and so does a shell in --data-dir=~/data.
+var unexpanded = regexp.MustCompile(`^~/|\$[A-Z{(]`)
+
 var userInfo = regexp.MustCompile(`(?i)//[^,\s"]*(@|%40)`)
 
 // hidePasswords replaces the user names and passwords in URLs, also in those that are parameters of

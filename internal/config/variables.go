@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// readVariables returns the settings in KVORUM_* and ETCD_*, in ascending rank. An unknown variable causes a warning,
-// not an error.
+// readVariables returns the settings in KVORUM_* and ETCD_*, in ascending rank. For other variables, see unknown.
 func (p *parser) readVariables(env []string) []given {
 	rows := make(map[string]*setting) // nil for a flag that is not in the table
 	for _, name := range p.names() {
@@ -35,7 +34,7 @@ func (p *parser) readVariables(env []string) []given {
 			switch {
 			case forOtherProgram || forClient:
 			case !known:
-				p.note(slog.LevelWarn, "unknown environment variable %s is ignored%s", variable, p.suggestVariable(prefix.text, name))
+				p.unknown("unknown environment variable "+variable, p.meantVariable(prefix.text, name), p.suggestVariable(prefix.text, name))
 			case prefix.rank == rankEtcdVariable && row != nil && row.own && !p.acceptForeign(row, variable, text):
 			default:
 				if row == nil || !row.secret {
@@ -64,7 +63,7 @@ func sortedVariables(env []string) []string {
 // first two contain addresses, as the settings do, so they are always ignored.
 func (p *parser) acceptForeign(row *setting, variable, text string) bool {
 	own := "KVORUM_" + strings.TrimPrefix(variable, "ETCD_")
-	if row.name == "host" || row.name == "join" {
+	if isUsedByOthers(row.name) {
 		text := fmt.Sprintf("%s is ignored, because other programs use this name: for --%s, set %s",
 			variable, row.name, own)
 		p.notes = append(p.notes, Note{Level: slog.LevelWarn, Text: text})
@@ -87,8 +86,6 @@ func (p *parser) warnShellSyntax(variable, text string) {
 		what = "begins with a quotation mark, which is part of the value: delete it"
 	case strings.Contains(text, " #"):
 		what = "contains \" #\": the text after it is part of the value, not a comment"
-	case strings.Contains(text, "${") || strings.Contains(text, "$HOME") || strings.HasPrefix(text, "~/"):
-		what = "is used literally: write a path without $ and ~"
 	}
 	if what != "" {
 		p.note(slog.LevelWarn, "%s=%s %s", variable, hidePasswords(text), what)
@@ -99,10 +96,26 @@ func (p *parser) warnShellSyntax(variable, text string) {
 func (p *parser) suggestVariable(prefix, name string) string {
 	var known []string
 	for _, one := range p.names() {
-		known = append(known, prefix+strings.ToUpper(strings.ReplaceAll(one, "-", "_")))
+		known = append(known, variableOf(prefix, one))
 	}
-	return suggest(prefix+strings.ToUpper(strings.ReplaceAll(name, "-", "_")), known)
+	return suggest(variableOf(prefix, name), known)
 }
+
+// meantVariable returns the variable that an unknown one nearly matches, or "".
+func (p *parser) meantVariable(prefix, name string) string {
+	meant := nearlyMatching(name, p.names())
+	if meant == "" || (prefix == "ETCD_" && isUsedByOthers(meant)) {
+		return ""
+	}
+	return variableOf(prefix, meant)
+}
+
+func variableOf(prefix, name string) string {
+	return prefix + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+}
+
+// isUsedByOthers reports whether other programs use the ETCD_ variable of a setting, or its plural, for addresses.
+func isUsedByOthers(name string) bool { return name == "host" || name == "join" }
 
 // clientVariables are the command-line client's variables that are not server settings.
 var clientVariables = []string{

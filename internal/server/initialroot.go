@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 	"github.com/kvorum/kvorum/internal/system/textfile"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
@@ -79,7 +79,7 @@ func initialRootPassword(s *config.Server) (string, error) {
 // readRootPassword returns the only line of a file.
 func readRootPassword(name string) (string, error) {
 	const bytesMax = 72 // bcrypt's limit on the length of a password
-	data, err := os.ReadFile(name)
+	data, err := readonce.File(name)
 	if err != nil {
 		return "", err
 	}

@@ -73,7 +73,10 @@ func (p *preparation) prepare(metrics *metric.Registry, log *slog.Logger) []erro
 	if f := s.Follow; p.mayRead(f.CertFile, f.KeyFile, f.CAFile) {
 		_, followErr = followSource(s, discardLog)
 	}
-	return []error{apiErr, backupErr, dirErr, logErr, clientErr, peerErr, followErr, prefixed("--audit-log-file", checkAuditFile(s))}
+	return []error{
+		apiErr, backupErr, dirErr, checkNeighbors(s, p.start), logErr, clientErr, peerErr, followErr,
+		prefixed("--audit-log-file", checkAuditFile(s)),
+	}
 }
 
 // keeps reports whether a running member already has a part of the settings.

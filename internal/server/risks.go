@@ -46,6 +46,8 @@ func (s *Server) riskChecks(next func() (*config.Server, error)) (all []*riskChe
 	}
 	if next != nil {
 		add(func(ctx context.Context) []health.Risk { return s.restartRisks(ctx, next) })
+	} else if risks := misspeltRisks(s.configured); len(risks) > 0 {
+		add(func(context.Context) []health.Risk { return risks })
 	}
 	if s.archiver != nil && !s.Settings.Replica {
 		c := &riskCheck{find: s.backupRisks, interval: slowRiskInterval, maxAge: riskAge}
@@ -173,9 +175,16 @@ func (s *Server) restartRisks(ctx context.Context, parse func() (*config.Server,
 			all = append(all, riskOf(health.InvalidSettings, err)...)
 		}
 	}
-	all = slices.Concat(all, s.newCertificateRisks(r.settings), riskOf(health.HarmfulSettings, found.Backups))
+	all = slices.Concat(all, s.newCertificateRisks(r.settings), misspeltRisks(r.settings), riskOf(health.HarmfulSettings, found.Backups))
 	for _, change := range s.harmfulChanges(r.settings) {
 		all = append(all, health.Risk{Kind: health.HarmfulSettings, Detail: change})
+	}
+	return all
+}
+
+func misspeltRisks(s *config.Server) (all []health.Risk) {
+	for _, text := range s.Misspelt() {
+		all = append(all, health.Risk{Kind: health.MisspeltSetting, Detail: text})
 	}
 	return all
 }

@@ -185,6 +185,7 @@ func TestRisks_AreReportedBeforeARestart(t *testing.T) {
 		{"keys of two kinds", "configuration-harmful", "every backup", func() { s.configure("backup-recipients: " + mixedRecipients(t)) }},
 		{"another role", "configuration-invalid", "replica", func() { s.configure("replica: true") }},
 		{"another data directory", "configuration-harmful", "instead of", func() { s.configure("data-dir: " + s.path("empty")) }},
+		{"a misspelt name", "configuration-misspelt", "nearly matches log-level", func() { s.configure("log-levl: debug") }},
 		{"force-new-cluster", "configuration-harmful", "all other members", func() { s.configure("force-new-cluster: true") }},
 		{"quota below the data", "configuration-harmful", "stops all writes", func() { s.configure("quota-backend-bytes: 2KiB") }},
 		{"no more backups", "configuration-harmful", "no --backup-to", func() {

@@ -5,12 +5,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/server/standby"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 	"github.com/kvorum/kvorum/internal/transport/listen"
 )
 
@@ -34,7 +34,7 @@ func (s standbyControl) CheckTrust() error {
 	}
 	o := x509.VerifyOptions{Intermediates: x509.NewCertPool()}
 	if source.CAFile != "" {
-		text, err := os.ReadFile(source.CAFile)
+		text, err := readonce.File(source.CAFile)
 		if o.Roots = x509.NewCertPool(); err != nil || !o.Roots.AppendCertsFromPEM(text) {
 			return nil // nothing is known about the clients
 		}

@@ -4,16 +4,11 @@ import (
 	"context"
 	"errors"
 	"math"
-	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/server/consensus/member"
 	"github.com/kvorum/kvorum/internal/server/startup"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
-	"github.com/kvorum/kvorum/internal/system/datadir"
-	"github.com/kvorum/kvorum/internal/system/host"
 )
 
 // planStart completes the plan of the start, and waits for its addresses before any file changes. If the data directory
@@ -25,7 +20,10 @@ func (s *Server) planStart(ctx context.Context, start *bootstrap.Start) (*bootst
 	if start.HasData() { // No need to reserve the ports: this start changes no file before they are open.
 		return start, nil
 	}
-	s.warnOfOtherNames()
+	if other := stoppedNeighbor(s.Settings); other != "" {
+		s.log.Warn("this member starts without data, because its data directory depends on --name; to continue with the "+
+			"data under another name, stop it and set --data-dir", "data-dir", s.Settings.DataDir, "other-data-dir", other)
+	}
 	if err := s.ports.reserve(ctx, s.Settings); err != nil || start.Action != startup.Convert {
 		return start, err
 	}
@@ -33,26 +31,6 @@ func (s *Server) planStart(ctx context.Context, start *bootstrap.Start) (*bootst
 		return nil, err
 	}
 	return bootstrap.Inspect(s.Settings, s.log)
-}
-
-// warnOfOtherNames warns if a new data directory is derived from --name, and a stopped member has one beside it.
-func (s *Server) warnOfOtherNames() {
-	dir := s.Settings.DataDir
-	suffix, isDerived := strings.CutPrefix(filepath.Base(dir), s.Settings.Name)
-	if s.Settings.IsSet("data-dir") || !isDerived || !datadir.IsNew(dir) {
-		return
-	}
-	entries, _ := os.ReadDir(filepath.Dir(dir)) // it may not exist yet
-	for _, e := range entries {
-		other := filepath.Join(filepath.Dir(dir), e.Name())
-		if _, member := host.Owner(other); member == 0 || !strings.HasSuffix(other, suffix) {
-			continue
-		}
-		if running, _ := host.IsRunning(other); !running {
-			s.log.Warn("this member starts without data, because its data directory depends on --name; to continue with the "+
-				"data under another name, stop it and set --data-dir", "data-dir", dir, "other-data-dir", other)
-		}
-	}
 }
 
 // openMember carries out the plan of the start, and opens the member.

@@ -260,7 +260,8 @@ func TestMessages_RisksAmongFacts(t *testing.T) {
 	kinds := map[string]health.RiskKind{
 		"certificate-files": health.CertificateFiles, "peer-certificate": health.PeerCertificate, "peer-handshake": health.PeerHandshake,
 		"client-certificate": health.ClientCertificate, "invalid-settings": health.InvalidSettings, "harmful-settings": health.HarmfulSettings,
-		"lost-address": health.LostAddress, "public-address": health.PublicAddress, "small-quota": health.SmallQuota,
+		"misspelt-setting": health.MisspeltSetting,
+		"lost-address":     health.LostAddress, "public-address": health.PublicAddress, "small-quota": health.SmallQuota,
 		"no-backups": health.NoBackups, "backups-fail": health.BackupsFail,
 	}
 	for text, kind := range kinds {

@@ -33,6 +33,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/system/configerr"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // Archive is a directory or a bucket with backups.
@@ -121,7 +122,7 @@ func Open(o Options) (*Archive, error) {
 		}
 	}
 	if o.IdentityFile != "" {
-		text, err := os.ReadFile(o.IdentityFile)
+		text, err := readonce.File(o.IdentityFile)
 		if err != nil {
 			return nil, err
 		}

@@ -16,6 +16,7 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/kvorum/kvorum/internal/system/readonce"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -194,7 +195,7 @@ func (o SnapshotOptions) decrypt(from io.Reader) (*bufio.Reader, error) {
 	if o.IdentityFile == "" {
 		return nil, errors.New("it is encrypted with age: name the file with its private key in --identity of kvorum")
 	}
-	text, err := os.ReadFile(o.IdentityFile)
+	text, err := readonce.File(o.IdentityFile)
 	if err != nil {
 		return nil, err
 	}

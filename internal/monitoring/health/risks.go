@@ -25,6 +25,7 @@ const (
 	ClientCertificate RiskKind = "client-certificate" // clients would reject the certificate of the client port
 	InvalidSettings   RiskKind = "invalid-settings"   // the next start fails
 	HarmfulSettings   RiskKind = "harmful-settings"   // the next start succeeds, but not as the same working member
+	MisspeltSetting   RiskKind = "misspelt-setting"   // it ignores a name that nearly matches a setting
 	LostAddress       RiskKind = "lost-address"       // the next start cannot listen
 	PublicAddress     RiskKind = "public-address"     // it has chosen a public address in a private cluster
 	TemporaryAddress  RiskKind = "temporary-address"  // the cluster has recorded an address that is going to expire
@@ -68,6 +69,10 @@ var riskFindings = map[RiskKind]Todo{
 	HarmfulSettings: {
 		ID: "configuration-harmful", Level: Warn, Title: "would not work as before after a restart",
 		Text: "Unless that is intended, undo the change of its configuration before it restarts.",
+	},
+	MisspeltSetting: {
+		ID: "configuration-misspelt", Level: Warn, Title: "ignores a misspelt setting",
+		Text: "Correct the name and restart the member, or remove the name. A member without data does not start with it.",
 	},
 	LostAddress: {
 		ID: "address-lost", Level: Warn, Title: "could not listen at its address after a restart",

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/system/durable"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // newTemplate returns a certificate that is valid from now on for hosts, which are
@@ -114,7 +115,7 @@ func WriteFile(name string, data []byte) error {
 
 // read returns the first certificate in a file, and the private key if there is one.
 func read(name string) (*x509.Certificate, crypto.Signer, []byte, error) {
-	text, err := os.ReadFile(name)
+	text, err := readonce.File(name)
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -5,11 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // Source describes files that are valid only together, such as a certificate and its key. Parse and Report are required.
@@ -36,8 +37,7 @@ type Loader[T any] struct {
 		sync.Mutex
 		checked  time.Time
 		accepted digest
-		refused  digest            // of the last invalid contents, so that they are reported only once
-		pipes    map[string][]byte // the contents of files that can be read only once
+		refused  digest // of the last invalid contents, so that they are reported only once
 	}
 }
 
@@ -52,7 +52,6 @@ func (s Source[T]) Load() (*Loader[T], error) {
 		return nil, err
 	}
 	l := &Loader[T]{source: s}
-	l.mu.pipes = map[string][]byte{}
 	files, sum := l.read()
 	first, err := l.parse(files)
 	if err != nil {
@@ -128,27 +127,12 @@ func (l *Loader[T]) read() (Files, digest) {
 		if name == "" {
 			continue
 		}
-		data, err := l.readFile(name)
+		data, err := readonce.File(name)
 		files[name] = File{Text: data, Err: err}
 		fmt.Fprintf(h, "%s %d %v\n", name, len(data), err)
 		h.Write(data)
 	}
 	return files, digest(h.Sum(nil))
-}
-
-// readFile reads a pipe only once, as for --cacert <(command). A second read would find it empty, or block.
-func (l *Loader[T]) readFile(name string) ([]byte, error) {
-	if data, ok := l.mu.pipes[name]; ok {
-		return data, nil
-	}
-	data, err := os.ReadFile(name)
-	if err != nil {
-		return nil, err
-	}
-	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
-		l.mu.pipes[name] = data
-	}
-	return data, nil
 }
 
 func (l *Loader[T]) parse(files Files) (*T, error) {

@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server"
 	"github.com/kvorum/kvorum/internal/system/configerr"
 	"github.com/kvorum/kvorum/internal/system/datadir"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // Command returns the command config.
@@ -83,7 +84,10 @@ func inspect(args []string) (config.Report, error) {
 	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
 		return config.Inspect(args, os.Environ(), "kvorum")
 	}
-	if text, err := os.ReadFile(args[0]); err == nil { // otherwise the configuration file causes a better error
+	if args[0] == "" {
+		return config.Report{Errors: []string{"the file name is empty: name a file, or remove the argument"}}, nil
+	}
+	if text, err := readonce.File(args[0]); err == nil { // otherwise the configuration file causes a better error
 		variables, ok, err := config.ParseVariables(args[0], text)
 		if err != nil {
 			return config.Report{Errors: []string{err.Error()}}, nil

@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/system/configerr"
 	"github.com/kvorum/kvorum/internal/system/pemfile"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // JWTOptions of NewJWT. Method and one of the files have no default.
@@ -119,7 +119,7 @@ func readKey(name string) ([]byte, error) {
 	if name == "" {
 		return nil, nil
 	}
-	b, err := os.ReadFile(name)
+	b, err := readonce.File(name)
 	if err == nil && len(b) == 0 {
 		err = fmt.Errorf("%s: %w", name, errMissingKey)
 	}
