@@ -67,6 +67,9 @@ type Restorer struct {
 	// after a successful restore.
 	Prepare        func(*cobra.Command, *RestoreOptions) (finish func(), err error)
 	DefaultDataDir string
+
+	// Bump is the default of --bump-revision. Unless it is 0, as in etcd, a bump implies --mark-compacted.
+	Bump uint64
 }
 
 // RestoreOptions are the flags of "snapshot restore".
@@ -81,6 +84,7 @@ type RestoreOptions struct {
 	PeerURLs       string
 	SkipHashCheck  bool
 	BumpRevision   uint64
+	DefaultBump    bool // BumpRevision is Restorer.Bump, because the flag is not given
 	Progress       func(step string, done, total int64)
 }
 

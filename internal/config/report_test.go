@@ -27,7 +27,7 @@ dat-dir: /x
 max-wals: 7
 discovery-password: hunter2
 `), 0o600))
-	r, err := Inspect([]string{"--config-file", file, "--enable-v2=maybe"}, []string{"KVORUM_TLS_MAX_VERSION=1", "HOME=/h"}, "kvorum")
+	r, err := Inspect([]string{"--config-file", file, "--enable-v2=maybe"}, []string{"KVORUM_TLS_MAX_VERSION=1", "XDG_STATE_HOME=" + t.TempDir()}, "kvorum")
 	must(err)
 	got := strings.Join(r.Errors, "\n")
 	for _, n := range r.Notes {

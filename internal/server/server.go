@@ -221,7 +221,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		return health.Outlook{Risks: s.outlook.report(), MovedTo: s.movedTo(), LoopbackOnly: s.isLoopbackOnly()}
 	})
 	if s.archiver != nil {
-		options.Backups = archiver.Backups{Archiver: s.archiver}
+		options.Backups = archiver.Backups{Archiver: s.archiver, Member: s.member}
 	}
 	s.api = api.New(options, s.member)
 	joining.Start(bootstrap.HandlerOptions{

@@ -54,7 +54,7 @@ func snapshots(ctx context.Context, h *target) ([]measure, error) {
 			return nil, fmt.Errorf("save a snapshot: %w", err)
 		}
 		saved := time.Now()
-		restore := exec.CommandContext(ctx, tool, "snapshot", "restore", file, "--data-dir", restored)
+		restore := exec.CommandContext(ctx, tool, "snapshot", "restore", file, "--data-dir", restored, "--bump-revision=0")
 		restore.Env = plainEnvironment()
 		if output, err := restore.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("restore a snapshot: %w: %s", err, output)

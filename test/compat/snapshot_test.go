@@ -40,7 +40,7 @@ func TestSnapshot_RoundTrips(t *testing.T) {
 			sameContents(t, "-kvorum +etcd", contained, contentsOf(t, other))
 
 			saveWith(t, process.Binary(t), other, back+".db")
-			run(t, process.Binary(t), "snapshot", "restore", back+".db", "--data-dir", back)
+			run(t, process.Binary(t), "snapshot", "restore", back+".db", "--data-dir", back, "--bump-revision=0")
 			sameContents(t, "-kvorum +etcd and back", contained, contentsOf(t, process.Start(t, process.Options{DataDir: back})))
 
 			for _, command := range [][]string{{"snapshot", "status"}, {"hashkv"}} {

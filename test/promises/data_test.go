@@ -80,7 +80,7 @@ func TestData(t *testing.T) {
 
 			program := process.Binary(t)
 			for name, args := range map[string][]string{
-				"the snapshot": {"snapshot", "restore", filepath.Join(dir, "snapshot.db")},
+				"the snapshot": {"snapshot", "restore", filepath.Join(dir, "snapshot.db"), "--bump-revision=0"},
 				"the backup":   {"restore", filepath.Join(dir, "backups"), "--bump-revision=0"},
 			} {
 				restored := filepath.Join(t.TempDir(), "data")

@@ -36,7 +36,7 @@ function Download() {
 }
 
 export function Backups({ cluster }) {
-  const { value, error, reload } = useResult(() => api('backups'), [cluster.backup?.last]);
+  const { value, error, reload } = useResult(() => api('backups'), [cluster.backup?.last, cluster.backup?.damaged?.join()]);
   const [busy, setBusy] = useState(null);
   const [checked, setChecked] = useState({});
   const [restoring, setRestoring] = useState(null);
@@ -56,6 +56,7 @@ export function Backups({ cluster }) {
     run(b.id, async () => {
       const answer = await api(`backups/${b.id}/verify`, {}, unlimited());
       setChecked(all => ({ ...all, [b.id]: answer }));
+      poll();
     });
 
   if (!backup) {

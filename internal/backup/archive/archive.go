@@ -31,6 +31,7 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/kvorum/kvorum/internal/backup/etcdfile"
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/system/configerr"
 	"github.com/kvorum/kvorum/internal/system/readonce"
@@ -245,6 +246,13 @@ var ErrNoIdentity = errors.New("the backup is encrypted: its private key is requ
 // because of missing rights.
 var ErrUnreadable = errors.New("could not be read")
 
+var errChecksum = errors.New("the file is damaged: it does not match its checksum")
+
+// IsDamage reports whether an error proves that a file is not as it was saved. A wrong key, an outage or a full disk does not.
+func IsDamage(err error) bool {
+	return errors.Is(err, errChecksum) || errors.Is(err, errDamaged) || errors.Is(err, etcdfile.ErrDamaged)
+}
+
 // MayRecover reports whether an error of List or Read may be due to an outage: the store has not rejected the request,
 // and has not reported that a file is missing.
 func (a *Archive) MayRecover(err error) bool {
@@ -294,6 +302,19 @@ func (a *Archive) decode(from io.Reader, encrypted bool, to io.Writer) error {
 	return err
 }
 
+// Verify reads a backup, and checks the hash of its content. If it lacks the private key, it calls Check instead, and whole is
+// false.
+func (a *Archive) Verify(ctx context.Context, b Backup) (whole bool, err error) {
+	content := etcdfile.NewStreamHash()
+	switch err := a.Read(ctx, b, content); {
+	case errors.Is(err, ErrNoIdentity):
+		return false, a.Check(ctx, b)
+	case err != nil:
+		return false, err
+	}
+	return true, content.Check()
+}
+
 // Check compares a backup with its checksums. Unlike Read it needs no private key.
 func (a *Archive) Check(ctx context.Context, b Backup) error {
 	check := a.checkPieces
@@ -341,7 +362,7 @@ func (a *Archive) readFile(ctx context.Context, b Backup, read func(io.Reader) e
 		return err
 	}
 	if want, _, _ := strings.Cut(line.String(), " "); want != hex.EncodeToString(hash.Sum(nil)) {
-		return errors.New("the file is damaged: it does not match its checksum")
+		return errChecksum
 	}
 	return readErr
 }

@@ -28,6 +28,9 @@ type Backup struct {
 	// Pieces is set if the backup consists of pieces, which other backups may share. Size is then their total size.
 	Pieces bool `json:"pieces,omitempty"`
 
+	// VerifyReused makes SavePieces read every piece that it reuses, instead of a sample.
+	VerifyReused bool `json:"-"`
+
 	// Added is the size of the pieces that SavePieces has added.
 	Added int64 `json:"-"`
 

@@ -333,8 +333,8 @@ func (a *Archive) knownPieces(ctx context.Context, b *Backup) (map[string]knownP
 		}
 	}
 	bad, err := a.unusable(ctx, sample, pieceAttempts)
-	if err == nil && (len(bad) > 0 || size != newest.Size) {
-		// There is damage, so verify the remaining pieces too. One attempt each suffices: a false alarm costs only an
+	if err == nil && (len(bad) > 0 || size != newest.Size || b.VerifyReused) {
+		// There may be damage, so verify the remaining pieces too. One attempt each suffices: a false alarm costs only an
 		// upload.
 		rest, err = a.unusable(ctx, rest, 1)
 		bad = append(bad, rest...)

@@ -78,7 +78,7 @@ func (s *StreamHash) Write(b []byte) (int, error) {
 // Check returns an error if what was received is not a complete snapshot.
 func (s *StreamHash) Check() error {
 	if s.size%pageBytesMin != HashBytes || !bytes.Equal(s.content.Sum(nil), s.tail) {
-		return fmt.Errorf("the snapshot is damaged or incomplete after %d bytes: its hash does not match", s.size)
+		return fmt.Errorf("%w or incomplete after %d bytes: its hash does not match", ErrDamaged, s.size)
 	}
 	return nil
 }

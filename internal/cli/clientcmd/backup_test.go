@@ -59,14 +59,16 @@ func TestBackup(t *testing.T) {
 		{args: []string{"list"}, before: func() { t.Setenv("KVORUM_BACKUP_TO", dir) }, want: "revision 2."},
 		{args: []string{"list", "-w", "json"}, want: `"revision":2,`},
 		{args: []string{"verify"}, want: "revision 2: complete and undamaged"},
-		{args: []string{"verify"}, before: damage, code: 1, want: "does not match its checksum"},
+		{args: []string{"verify", endpoints}, before: damage, code: 1, want: "does not match its checksum"},
+		{args: []string{"verify", endpoints}, code: 1, want: "Nothing was recorded"},
+		{args: []string{"verify", "--endpoints=127.0.0.1:1"}, code: 1, want: "Nothing was recorded"},
 		{args: []string{"now", "--pieces", endpoints}, want: "with 1 keys in"},
 		{args: []string{"now", endpoints}, before: func() { t.Setenv("KVORUM_BACKUP_PIECES", "yes") }, want: "of which"},
 		{args: []string{"now", endpoints}, before: func() { t.Setenv("KVORUM_BACKUP_PIECES", "some") }, code: 128, want: `not "some"`},
 		{args: []string{"list"}, want: "revision 2."},
 		{args: []string{"verify"}, want: "revision 2: complete and undamaged"},
-		{args: []string{"verify", "--all"}, code: 1, want: "1 of 3 files are damaged"},
-		{args: []string{"verify", "--all"}, code: 1, want: "revision 2: matches its checksums"},
+		{args: []string{"verify", "--all", endpoints}, code: 1, want: "1 of 3 files are damaged"},
+		{args: []string{"verify", "--all", endpoints}, code: 1, want: "revision 2: matches its checksums"},
 		{args: []string{"download"}, code: 128, want: "the output file is missing"},
 		{args: []string{"download", file, "--revision=9"}, code: 7, want: "there is no backup of revision 9"},
 		{args: []string{"download", file}, want: "Revision 2 is in " + file},
@@ -87,7 +89,7 @@ func TestBackup(t *testing.T) {
 	checkChecksumWarning(t, file)
 }
 
-// checkChecksumWarning changes a valid snapshot, and checks that only a wrong checksum causes a warning.
+// checkChecksumWarning changes a valid snapshot, and checks that only a wrong checksum causes an error, or a warning of etcdutl.
 func checkChecksumWarning(t *testing.T, file string) {
 	valid, err := os.ReadFile(file)
 	if err != nil {
@@ -100,9 +102,12 @@ func checkChecksumWarning(t *testing.T, file string) {
 			t.Fatal(err)
 		}
 		for _, args := range [][]string{{"snapshot", "status", file}, {"hashkv", file}} {
-			code, stdout, stderr := runCommand("kvorum", "", args...)
-			if code != 0 || stdout == "" || strings.Contains(stderr, "a restore would reject") != (name == "wrong") {
-				t.Errorf("%v with a %s checksum: exit code %d:\n%s%s", args, name, code, stdout, stderr)
+			for _, called := range []string{"kvorum", "etcdutl"} {
+				code, stdout, stderr := runCommand(called, "", args...)
+				fails := name == "wrong" && called == "kvorum"
+				if (code != 0) != fails || stdout == "" || strings.Contains(stderr, "a restore would reject") != (name == "wrong") {
+					t.Errorf("%s %v with a %s checksum: exit code %d:\n%s%s", called, args, name, code, stdout, stderr)
+				}
 			}
 		}
 	}
@@ -148,4 +153,53 @@ func TestBackupNow_RespectsTheDestination(t *testing.T) {
 	if len(plain) > 0 || len(encrypted) != 3 {
 		t.Errorf("plain: %v; encrypted: %v", plain, encrypted)
 	}
+}
+
+func TestBackupVerify_ReportsDamageToTheCluster(t *testing.T) {
+	var keys [2]string
+	var public string
+	for i := range keys {
+		//lint:ignore SA1019 Users have X25519 keys.
+		key, err := age.GenerateX25519Identity()
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys[i], public = filepath.Join(t.TempDir(), "key.txt"), key.Recipient().String()
+		if err := os.WriteFile(keys[i], []byte(key.String()), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	s, err := kvorum.Start(t.Context(), kvorum.Config{
+		Temporary: true, Flags: []string{"--backup-to=" + dir, "--backup-recipients=" + public, "--bcrypt-cost=4"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	expect := func(line, want string) {
+		t.Helper()
+		_, stdout, stderr := runCommand("kvorum", "", append(strings.Fields(line), "--endpoints="+s.ClientURLs()[0])...)
+		if !strings.Contains(stdout+stderr, want) {
+			t.Fatalf("%s does not print %q:\n%s%s", line, want, stdout, stderr)
+		}
+	}
+	var sums []string
+	wait.For(t, "the first backup", func() bool {
+		sums, _ = filepath.Glob(filepath.Join(dir, "*.db.zst.age.sha256"))
+		return len(sums) > 0
+	})
+	verify := "backup verify --all " + dir
+	expect(verify+" --identity "+keys[0], "could not be read, so they were not verified") // a wrong key is not damage
+
+	for _, line := range []string{"user add root:r", "user add other:o", "user add operator:o", "user grant-role operator system:backup"} {
+		expect(line, "")
+	}
+	expect("auth enable", "Enabled")
+	if err := os.Truncate(strings.TrimSuffix(sums[0], ".sha256"), 100); err != nil {
+		t.Fatal(err)
+	}
+	expect(verify+" --user other:o", "Nothing was recorded")
+	expect(verify+" --user operator:o", "has recorded 1 of 1")
+	expect("doctor --user root:r", "A backup is damaged")
 }

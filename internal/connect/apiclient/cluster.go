@@ -98,6 +98,7 @@ type Backup struct {
 	Encrypted bool        `json:"encrypted"`
 	Verified  bool        `json:"verified"`
 	Error     string      `json:"error" doc:"Why the verification has failed."`
+	Recorded  bool        `json:"recorded,omitempty" doc:"The cluster remembers that the backup is damaged."`
 }
 
 // Scrubs is the response to GET scrub.

@@ -48,3 +48,18 @@ func aboutUnsharedBackups(c *Cluster) []Todo {
 		Page: "backups", PageTitle: "Show the backups",
 	}}
 }
+
+// damagedBackups returns the finding about the files with some IDs, which are sorted by time.
+func damagedBackups(ids []string) Todo {
+	title, files := "A backup is damaged", ids[len(ids)-1]
+	if len(ids) > 1 {
+		title, files = fmt.Sprintf("%d backups are damaged", len(ids)), fmt.Sprintf("%s and %d older files", files, len(ids)-1)
+	}
+	return Todo{
+		ID: "backup-damaged", Level: Warn, Title: title,
+		Text: "A restore cannot use " + files + ". The leader makes a new backup that shares no damaged content. Check the " +
+			"storage of the destination. This finding ends when the damaged files expire or are deleted, or with the first " +
+			"backup after their repair.",
+		Commands: []string{"kvorum backup verify --all"}, Page: "backups", PageTitle: "Show the backups",
+	}
+}

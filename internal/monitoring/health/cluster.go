@@ -86,6 +86,9 @@ type Backup struct {
 	Verified     bool    `json:"verified"`
 	Error        string  `json:"error"`
 	Fork         string  `json:"fork,omitempty"` // see LastBackup
+
+	// Damaged has the IDs of the backups and files of changes in which a verification has found damage.
+	Damaged []string `json:"damaged,omitempty"`
 }
 
 // Following says how this cluster follows another one.
@@ -259,7 +262,7 @@ func (c *Cluster) SetMembers(records []Record) {
 		b.Restorable = Time{later(lastBackup.Time, lastBackup.Restorable)}
 		b.Last, b.Error, b.Fork = Time{lastBackup.Time}, lastBackup.Error, lastBackup.Fork
 		if !b.Last.IsZero() {
-			b.Verified, b.Next = true, Time{b.Last.Add(time.Duration(b.EverySeconds * float64(time.Second)))}
+			b.Verified, b.Next = len(b.Damaged) == 0, Time{b.Last.Add(time.Duration(b.EverySeconds * float64(time.Second)))}
 		}
 	}
 }

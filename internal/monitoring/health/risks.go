@@ -123,7 +123,7 @@ func (f *Facts) RisksAmong(others []*Facts, mayLead bool) (all []Risk) {
 	case f.Backup == nil && slices.ContainsFunc(others, func(o *Facts) bool { return o.Backup != nil }):
 		all = append(all, Risk{Kind: NoBackups, Detail: "it has no --backup-to, so nothing is saved while it leads"})
 	case f.Settings["backup-recipients"] == "[]" && slices.ContainsFunc(others, encrypts):
-		all = append(all, Risk{Kind: NoBackups, Detail: "it has no --backup-recipients, so its backups are not encrypted"})
+		all = append(all, Risk{Kind: NoBackups, Detail: "it has no --backup-recipients, so it cannot add to encrypted backups"})
 	}
 	return all
 }

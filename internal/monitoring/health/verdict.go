@@ -214,6 +214,9 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 			Commands: []string{"kvorum backup list"}, Page: "backups", PageTitle: "Show the backups",
 		})
 	}
+	if c.Backup != nil && len(c.Backup.Damaged) > 0 {
+		add(damagedBackups(c.Backup.Damaged))
+	}
 	if c.Backup != nil {
 		every := time.Duration(c.Backup.EverySeconds * float64(time.Second))
 		switch last := c.Backup.Last; {

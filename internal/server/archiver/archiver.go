@@ -44,6 +44,7 @@ type Member interface {
 	Status() memberinfo.Status
 	View() *state.View
 	Snapshot() (*state.Snapshot, error)
+	Propose(ctx context.Context, command []byte) (state.Outcome, error)
 }
 
 // Archiver makes the backups of one member.
@@ -193,9 +194,10 @@ func (a *Archiver) warn(err error) {
 // saveIfDue makes a backup if isDue requires it. After any new backup, also a manual one, it deletes expired ones.
 func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	// S3 charges per 1,000 listed names, so first list only the files since a.known. List everything only if a.known
-	// was deleted, a backup is due or new, or there may be a second writer.
+	// was deleted, a backup is due or new, a file is damaged, or there may be a second writer.
 	view := m.View()
-	if a.known.Revision > 0 && a.writer == newWriter(view.Lineage.ID, view.Runs()) && a.rival.Load() == nil {
+	damaged := damageIn(view)
+	if a.known.Revision > 0 && a.writer == newWriter(view.Lineage.ID, view.Runs()) && a.rival.Load() == nil && len(damaged) == 0 {
 		recent, err := a.o.Archive.ListSince(ctx, a.known.Time)
 		if err != nil {
 			return err
@@ -211,16 +213,19 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	var due bool
 	now := time.Now()
 	err = withClaim(m, all, archive.Backup{}, func(c claimant) error {
+		if err := a.checkEncryption(all); err != nil {
+			a.known = archive.Backup{} // the next check lists the whole archive again
+			a.relink.Store(true)       // stops the saving of changes too
+			return err
+		}
 		a.claim, a.writer = c.claim, c.writer
 		a.checkRival(all, now)
+		due = a.isDue(all) || damaged.foundBetween(a.known.Time, now)
 		// Wait for the first attempt to save changes: a new chain of changes must begin before its backup.
-		if due = a.isDue(all) && (a.o.Changes == 0 || a.triedChanges.Load()); !due {
+		if due = due && (a.o.Changes == 0 || a.triedChanges.Load()); !due {
 			return nil
 		}
-		if a.o.Archive.CheckEncryption(all) != nil {
-			a.o.Log.Warn("earlier backups are encrypted, but this member has no --backup-recipients")
-		}
-		b, err := a.save(ctx, c)
+		b, err := a.save(ctx, m, c)
 		if err != nil {
 			return err
 		}
@@ -235,6 +240,9 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 		return nil
 	})
 	isNew := err == nil && a.known.Revision > 0 && a.known.ID() != a.pruned.ID()
+	if err == nil {
+		a.forgetDamage(ctx, m, damaged, all, isNew)
+	}
 	if (!due && !isNew) || ctx.Err() != nil {
 		return err
 	}
@@ -242,6 +250,14 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	// Prune even after a failed backup, to make room if the destination is full. Read the clock again: relative to now,
 	// the new backup would be dated in the future, and could be deleted first.
 	return errors.Join(err, a.o.Archive.PruneFor(ctx, a.claim, a.o.Keep, time.Now()))
+}
+
+// checkEncryption returns an error if this member would add unencrypted data to encrypted backups.
+func (a *Archiver) checkEncryption(all archive.Content) error {
+	if err := a.o.Archive.CheckEncryption(all); err != nil {
+		return fmt.Errorf("%w: this member has no --backup-recipients. Set them, or give --backup-to a new destination", err)
+	}
+	return nil
 }
 
 // checkRival reports a second writer in the history of the cluster.
@@ -295,23 +311,24 @@ func (a *Archiver) saveOnRequest(ctx context.Context, m Member) (b archive.Backu
 	if err != nil {
 		return b, err
 	}
-	if err := a.o.Archive.CheckEncryption(all); err != nil {
-		return b, fmt.Errorf("%w: this member has no --backup-recipients", err)
+	if err := a.checkEncryption(all); err != nil {
+		return b, err
 	}
 	err = withClaim(m, all, archive.Backup{}, func(c claimant) (err error) {
-		b, err = a.save(ctx, c)
+		b, err = a.save(ctx, m, c)
 		return err
 	})
 	return b, err
 }
 
-func (a *Archiver) save(ctx context.Context, c claimant) (archive.Backup, error) {
+func (a *Archiver) save(ctx context.Context, m Member, c claimant) (archive.Backup, error) {
 	b := c.claim.Tag(archive.Backup{Time: time.Now(), Revision: int64(c.Revision)})
 	file, err := etcdsnapshot.NewWriter(ctx, c.Snapshot)
 	if err != nil {
 		return b, err
 	}
 	if a.o.Pieces {
+		b.VerifyReused = len(damageIn(m.View())) > 0
 		b, err = a.o.Archive.SavePieces(ctx, b, file)
 		if b.Damaged > 0 && ctx.Err() == nil {
 			a.o.Log.Error("pieces of earlier backups are damaged or cannot be read; new backups do not use them. \"kvorum backup verify --all\" shows which backups are damaged", "pieces", b.Damaged)

@@ -230,6 +230,9 @@ func (c *changes) resume(ctx context.Context) error {
 		return err
 	}
 	return withClaim(c.member, all, c.last, func(cl claimant) error {
+		if err := c.archiver.checkEncryption(all); err != nil {
+			return err
+		}
 		// If there is a second writer, start a new chain. No chain then mixes the changes of both.
 		_, forked := cl.claim.Rival(all, time.Now())
 		begins := forked && !c.last.IsChanges()

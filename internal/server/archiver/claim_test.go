@@ -28,7 +28,7 @@ func run(t *testing.T, o archiver.Options, m archiver.Member) archiver.Backups {
 	var running sync.WaitGroup
 	running.Go(func() { a.Run(ctx, m) })
 	t.Cleanup(func() { cancel(); running.Wait() })
-	return archiver.Backups{Archiver: a}
+	return archiver.Backups{Archiver: a, Member: m}
 }
 
 // withoutID returns the leader of a cluster that has no history ID. Its changes have the given value.

@@ -16,10 +16,15 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv/wait"
 )
 
-// leader is a member that always leads, with a store that does not change.
+// leader is a member that always leads.
 type leader struct{ *state.Machine }
 
 func (leader) Status() memberinfo.Status { return memberinfo.Status{Member: 1, Leader: 1} }
+
+func (l leader) Propose(_ context.Context, command []byte) (state.Outcome, error) {
+	_, err := l.Apply([]state.Entry{{Index: l.View().Index + 1, Term: 1, Commands: [][]byte{command}}})
+	return state.Outcome{}, err
+}
 
 func newLeader(t *testing.T, revision state.Revision) leader {
 	t.Helper()

@@ -3,6 +3,7 @@ package archiver
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,7 +16,10 @@ import (
 
 // Backups serves requests for backups while Run runs. It works on all members, whether they lead or
 // not.
-type Backups struct{ *Archiver }
+type Backups struct {
+	*Archiver
+	Member Member
+}
 
 var _ api.Backups = Backups{}
 
@@ -44,11 +48,19 @@ func (b Backups) Last() api.LastBackup {
 	return last
 }
 
+// Damaged returns the IDs of the backups and files of changes that the cluster has recorded as damaged, the oldest first.
+func (b Backups) Damaged() []string { return slices.Sorted(maps.Keys(damageIn(b.Member.View()))) }
+
 // List returns all backups, the newest first.
 func (b Backups) List(ctx context.Context) (list []api.Backup, err error) {
 	all, err := b.o.Archive.List(ctx)
+	records := damageIn(b.Member.View())
 	for _, one := range slices.Backward(all.Backups) {
-		list = append(list, entry(one))
+		e := entry(one)
+		if r, ok := records[e.ID]; ok {
+			e.Damage, e.Recorded = cmp.Or(r.Error, "the file is damaged"), true
+		}
+		list = append(list, e)
 	}
 	return list, err
 }
@@ -82,20 +94,32 @@ func (b Backups) Save(ctx context.Context) (api.Backup, error) {
 	}
 }
 
-// Verify reads a backup and compares it with its checksum. If it differs, both the backup and
-// the error are returned.
+// Verify reads a backup or a file of changes, and records in the cluster whether it is damaged. A file that cannot be read is an
+// error, and not damage.
 func (b Backups) Verify(ctx context.Context, id string) (api.Backup, error) {
 	all, err := b.o.Archive.List(ctx)
 	if err != nil {
 		return api.Backup{}, err
 	}
-	i := slices.IndexFunc(all.Backups, func(one archive.Backup) bool { return one.ID() == id })
-	if i < 0 {
+	files := filesWith(id, all)
+	if len(files) == 0 {
 		return api.Backup{}, errMissing
 	}
 	if !b.verifying.TryLock() {
 		return api.Backup{}, errBusy
 	}
 	defer b.verifying.Unlock()
-	return entry(all.Backups[i]), b.o.Archive.Check(ctx, all.Backups[i])
+	damaged, err := b.verify(ctx, files)
+	if err != nil {
+		return api.Backup{}, err
+	}
+	result, err := entry(files[0]), b.recordDamage(ctx, b.Member, id, damaged)
+	switch {
+	case damaged == nil: // if an earlier record remains, the leader deletes it after its next backup
+	case err == nil:
+		result.Damage, result.Recorded = damaged.Error(), true
+	default:
+		result.Damage = damaged.Error() + "; the cluster could not record that: " + err.Error()
+	}
+	return result, nil
 }

@@ -40,6 +40,12 @@ type ArchiveOptions struct {
 	// 0 keeps revisions and history.
 	BumpRevision uint64
 
+	// Now is as in Options.
+	Now time.Time
+
+	// OldUsers restores the users and roles of the chosen state, even if later ones require authentication.
+	OldUsers bool
+
 	// HoldFormat keeps the data format of the backup. See state.Loader.HoldFormat.
 	HoldFormat bool
 
@@ -52,6 +58,9 @@ type Restored struct {
 	Revision int64     // revision of the last restored change
 	Time     time.Time // a time at which Revision was the newest revision
 	Kept     string    // directory with the earlier content of DataDir, or ""
+
+	// UsersSaved is when the restored users and roles were saved, if they have replaced different ones of the restored state.
+	UsersSaved time.Time
 
 	// Warning has one line for each way in which the restored users and roles may grant more access than the newest
 	// saved users and roles, or may not match the restored revision. The caller must show it.
@@ -90,7 +99,7 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 	if err != nil {
 		return r, err
 	}
-	return Restored{Revision: p.revision, Time: p.time, Kept: kept, Warning: p.warning}, nil
+	return Restored{Revision: p.revision, Time: p.time, Kept: kept, UsersSaved: p.usersSaved, Warning: p.warning}, nil
 }
 
 // fromFile is FromArchive for one file. modified stands in for the time of a snapshot that does not record it.
@@ -139,7 +148,7 @@ func (o *ArchiveOptions) replace(
 		if err := load(m, l); err != nil {
 			return err
 		}
-		if err := state.ContinueAfterLoss(l, state.Revision(highest), o.BumpRevision); err != nil {
+		if err := continueAfterLoss(l, state.Revision(highest), o.BumpRevision, o.Now); err != nil {
 			return err
 		}
 		format, err := newest.StateFormat()

@@ -102,9 +102,10 @@ type selection struct {
 	whole   *etcdfile.File // the newest file that is loaded completely
 	partial *etcdfile.File // the following file, if a part of it is loaded
 
-	wholeName archive.Backup
-	users     *etcdfile.File // the file from which users and roles are restored; see users.go
-	warning   string         // warning about the restored users and roles, or ""
+	wholeName  archive.Backup
+	users      *etcdfile.File // the file from which users and roles are restored; see users.go
+	usersSaved time.Time      // see Restored
+	warning    string         // warning about the restored users and roles, or ""
 
 	revision int64 // the revision that the restore reaches
 	time     time.Time

@@ -153,8 +153,9 @@ type RecoverOptions struct {
 	From    string // data directory of a stopped member
 	DataDir string // the new data directory; must be empty or not exist
 
-	// BumpRevision is as in ArchiveOptions.
+	// BumpRevision and Now are as in ArchiveOptions.
 	BumpRevision uint64
+	Now          time.Time
 
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
@@ -176,7 +177,7 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 			if err := o.copy(ctx, m, l, from); err != nil {
 				return err
 			}
-			if err := state.ContinueAfterLoss(l, 0, o.BumpRevision); err != nil {
+			if err := continueAfterLoss(l, 0, o.BumpRevision, o.Now); err != nil {
 				return err
 			}
 			return finish(l, onlyMember(id), true, m.View().Format)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"time"
 
 	"github.com/kvorum/kvorum/internal/backup/etcdfile"
 	"github.com/kvorum/kvorum/internal/config"
@@ -40,6 +41,10 @@ type Options struct {
 	// that have seen later revisions than the snapshot's notice that they have to read again.
 	BumpRevision uint64
 
+	// Now, unless it is zero, replaces a positive BumpRevision with one that also skips the revisions of earlier restores: see
+	// bump.go. Several initial members could not agree on it.
+	Now time.Time
+
 	// HoldFormat keeps the data format of the snapshot. See state.Loader.HoldFormat.
 	HoldFormat bool
 
@@ -70,6 +75,9 @@ func Run(ctx context.Context, o Options) error {
 			return fmt.Errorf("%s: %w", o.Snapshot, err)
 		}
 		o.Token = fmt.Sprintf("%s %x+%d", config.DefaultToken, hash, o.BumpRevision)
+		if !o.Now.IsZero() {
+			o.Token += fmt.Sprint(" ", o.Now.UnixMicro())
+		}
 	}
 	own, _ := o.InitialCluster.Seed(o.Name)
 	id := bootstrap.Identity{Cluster: o.InitialCluster.ClusterID(o.Token), Member: own.MemberID(o.Token)}
@@ -125,7 +133,7 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 	if err := etcdsnapshot.Load(ctx, f, l); err != nil {
 		return err
 	}
-	if err := state.ContinueAfterLoss(l, 0, o.BumpRevision); err != nil {
+	if err := continueAfterLoss(l, 0, o.BumpRevision, o.Now); err != nil {
 		return err
 	}
 	format, err := f.StateFormat()

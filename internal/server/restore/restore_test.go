@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -155,6 +156,35 @@ func TestRun_KeepsKeysLeasesAndUsers(t *testing.T) {
 	root = as(start(t, kvorum.Config{DataDir: o.DataDir}), "root")
 	if r, err := root.Get(ctx, "new"); err != nil || len(r.Kvs) != 1 || r.Kvs[0].ModRevision != revision {
 		t.Errorf("after a restart: %v, %v", r, err)
+	}
+}
+
+func TestRun_RepeatedRestoresReuseNoRevision(t *testing.T) {
+	from := filledServer(t).Client()
+	file, last := save(t, from), put(t, from, "lost")
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	for _, step := range []struct {
+		name  string
+		clock time.Time
+	}{
+		{"a clock that is far behind", time.Unix(0, 0)},
+		{"the first restore", now},
+		{"the same file", now.Add(time.Second)},
+		{"a snapshot of the restored cluster", now.Add(2 * time.Second)},
+		{"that snapshot again", now.Add(3 * time.Second)},
+	} {
+		if step.name == "a snapshot of the restored cluster" {
+			file = save(t, from)
+		}
+		o := options(t, file)
+		o.BumpRevision, o.Now = 1_000_000_000, step.clock
+		must(t, restore.Run(t.Context(), o))
+		from = start(t, kvorum.Config{DataDir: o.DataDir}).Client()
+		first := put(t, from, "new")
+		if first <= last {
+			t.Errorf("%s: revision %d follows %d", step.name, first, last)
+		}
+		last = first
 	}
 }
 

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -13,9 +14,12 @@ import (
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
-// A change of users or roles has no store revision. Each file contains all users and roles as of its saving, so several
-// files may fit the restored revision. The latest of them with authentication enabled is used, so that this ambiguity
-// never brings back revoked access. Restoring an older state can bring it back, and then the caller gets a warning.
+// The users of an earlier state would bring back access that was withdrawn since, or even disable authentication. So a restore uses the
+// newest saved users, roles and administrative records, if they have authentication enabled.
+//
+// Otherwise, and with ArchiveOptions.OldUsers, it uses those of the restored state, and warns of the access that they bring back. A
+// change of users or roles has no store revision. Each file contains all users and roles as of its saving, so several files may fit the
+// restored revision. The latest of them with authentication enabled is used, so that this ambiguity never brings back revoked access.
 
 // users are the users and roles in a file.
 type users struct {
@@ -40,9 +44,9 @@ func (u *users) SetUsers(enabled bool, revision uint64, users []state.User, role
 	return nil
 }
 
-// SetAdminRecords implements etcdsnapshot.AdminTarget.
+// SetAdminRecords implements etcdsnapshot.AdminTarget. It keeps the records that concern access.
 func (u *users) SetAdminRecords(records []state.AdminRecord) error {
-	u.records = records
+	u.records = slices.DeleteFunc(records, func(r state.AdminRecord) bool { return r.Kind == state.DamagedBackupKind })
 	return nil
 }
 
@@ -77,15 +81,39 @@ func (d *download) chooseUsers(p *selection, following []archive.Backup, all arc
 			certain.saved.Local().Format(time.RFC3339Nano)))
 	}
 
-	if newest := newestUsers(all); newest.Time.After(last.saved) {
-		if last, err = d.usersOf(p, newest); err != nil {
-			last = chosen
-			warnings = append(warnings, fmt.Sprintf("The newest users and roles cannot be read (%v). Check whether "+
-				"authentication is enabled, and whether removed users exist again.", err))
+	newest, err := d.newestUsers(p, all, last)
+	switch {
+	case err != nil && !d.o.OldUsers:
+		return fmt.Errorf("read the newest users and roles (--old-users restores without them): %w", err)
+	case err != nil:
+		newest = chosen
+		warnings = append(warnings, fmt.Sprintf("The newest users and roles cannot be read (%v). Check whether "+
+			"authentication is enabled, and whether removed users exist again.", err))
+	case newest.enabled && !d.o.OldUsers:
+		if p.users = newest.file; !certain.enabled || certain.revision != newest.revision {
+			p.usersSaved = newest.saved
 		}
+		return d.ctx.Err()
 	}
-	p.warning = strings.Join(append(warnings, chosen.reopens(last)...), "\n")
+	p.warning = strings.Join(append(warnings, chosen.reopens(newest)...), "\n")
 	return d.ctx.Err()
+}
+
+// newestUsers returns the users in the newest undamaged file, or known if that file is not later. It skips damaged files, because
+// they may be the reason for restoring an earlier state.
+func (d *download) newestUsers(p *selection, all archive.Content, known *users) (*users, error) {
+	for {
+		newest := newestFile(all)
+		if !newest.Time.After(known.saved) {
+			return known, nil
+		}
+		if u, err := d.usersOf(p, newest); !archive.IsDamage(err) {
+			return u, err
+		}
+		isDamaged := func(b archive.Backup) bool { return b == newest }
+		all.Backups = slices.DeleteFunc(slices.Clone(all.Backups), isDamaged)
+		all.Changes = slices.DeleteFunc(slices.Clone(all.Changes), isDamaged)
+	}
 }
 
 // usersOf returns the users in a file, which it fetches unless the selection has it.
@@ -101,11 +129,13 @@ func (d *download) usersOf(p *selection, b archive.Backup) (*users, error) {
 	return readUsers(b, f)
 }
 
-// newestUsers returns a file with the newest users. It prefers changes, which are smaller than a backup.
-func newestUsers(all archive.Content) archive.Backup {
+// newestFile returns the file with the newest users.
+func newestFile(all archive.Content) archive.Backup {
 	newest, _ := all.Newest(time.Time{})
-	if n := len(all.Changes); n > 0 && all.Changes[n-1].Revision >= newest.Revision {
-		return all.Changes[n-1]
+	if n := len(all.Changes); n > 0 {
+		if x := all.Changes[n-1]; cmp.Or(cmp.Compare(x.Revision, newest.Revision), x.Time.Compare(newest.Time)) >= 0 {
+			return x
+		}
 	}
 	return newest
 }

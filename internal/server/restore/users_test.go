@@ -53,7 +53,7 @@ func TestFromArchive_NeverReopensAccessSilently(t *testing.T) {
 		}
 	}
 	newest := fromArchive(backups, "")
-	atRevision := func(n int64) restore.ArchiveOptions { o := newest; o.Revision = n; return o }
+	atRevision := func(n int64) restore.ArchiveOptions { o := newest; o.Revision, o.OldUsers = n, true; return o }
 
 	awaitSaved(t, a, 1)
 	open := put(t, c, "a")
@@ -85,6 +85,8 @@ func TestFromArchive_NeverReopensAccessSilently(t *testing.T) {
 		t.Errorf("after the removal, restored %q", users)
 	}
 	expect(newest, "true root")
+	expect(beforeEnabled, "true root")
+	beforeEnabled.OldUsers = true
 	expect(beforeEnabled, "false former root", "DISABLED", `again: "former"`)
 	if _, warning := restoredUsers(t, atRevision(open)); !strings.Contains(warning, "DISABLED") {
 		t.Errorf("before authentication, the warning is %q", warning)

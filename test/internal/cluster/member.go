@@ -75,11 +75,12 @@ func (m *Member) Erase() {
 	Must(m.c.t, os.RemoveAll(m.DataDir))
 }
 
-// Restore erases the only member of a cluster, and starts it from a snapshot. It requires processes.
+// Restore erases the only member of a cluster, and starts it from a snapshot, after which it reuses revisions. It requires
+// processes.
 func (m *Member) Restore(snapshot string) {
 	m.c.t.Helper()
 	m.Erase()
-	m.User().Run("snapshot restore", snapshot, "--data-dir="+m.DataDir, "--name="+m.Name,
+	m.User().Run("snapshot restore", snapshot, "--data-dir="+m.DataDir, "--name="+m.Name, "--bump-revision=0",
 		"--initial-cluster="+m.Name+"="+m.PeerURL, "--initial-advertise-peer-urls="+m.PeerURL)
 	m.Start()
 }

@@ -67,7 +67,9 @@ func Command(a *cli.App) *cobra.Command {
 		Long: `Read the newest backup and the later changes (or all files), and check that they are
 complete and undamaged. Without a private key, encrypted files are only compared with their
 checksums. The command also fails if a copy of the cluster has saved different changes there,
-unless --history chooses one branch.`,
+unless --history chooses one branch.
+
+Damage is reported to the cluster at --endpoints, which records it and makes a new backup.`,
 		Example: "{{program}} backup verify /mnt/backups --all",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			location, err := locate(a, cmd, args)
@@ -77,6 +79,7 @@ unless --history chooses one branch.`,
 			o := archive.Options{Location: location, IdentityFile: identity, CheckOnce: every}
 			var result verified
 			if err := verifyArchive(cmd, o, history, &result); err != nil {
+				reportDamage(a, cmd, &result)
 				return err
 			}
 			return restore.run(a, cmd, cli.TrialOptions{From: o, History: history}, &result)
@@ -304,6 +307,7 @@ func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 		if err != nil {
 			return err
 		}
+		b.VerifyReused = true // this command does not know which damage the cluster has recorded
 		b, err = to.SavePieces(cmd.Context(), b, same)
 		if err != nil {
 			return err

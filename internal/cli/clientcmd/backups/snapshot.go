@@ -36,7 +36,7 @@ func SnapshotCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return exit.BadArgsf("snapshot status requires exactly one argument")
 			}
-			return withFile(cmd, args[0], identity, func(f *etcdfile.File) error {
+			return withFile(a, cmd, args[0], identity, func(f *etcdfile.File) error {
 				s, err := f.Status()
 				if err != nil {
 					return err
@@ -83,7 +83,7 @@ func HashFileCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return &exit.Failure{Code: exit.Usage, Err: errors.New("hashkv requires exactly one argument")}
 			}
-			return withFile(cmd, args[0], identity, func(f *etcdfile.File) error {
+			return withFile(a, cmd, args[0], identity, func(f *etcdfile.File) error {
 				h, err := f.HashKV(revision)
 				if err != nil {
 					return err
@@ -106,8 +106,8 @@ func identityFlag(a *cli.App, cmd *cobra.Command, file *string) {
 
 func isEtcdTool(a *cli.App) bool { return a.Called == cli.Etcdctl || a.Called == cli.Etcdutl }
 
-// withFile passes a database file to do. If its checksum is wrong, that is only a warning, because etcdutl accepts it.
-func withFile(cmd *cobra.Command, name, identity string, do func(*etcdfile.File) error) error {
+// withFile passes a database file to do. A wrong checksum is an error, except for etcd's tools, which accept it.
+func withFile(a *cli.App, cmd *cobra.Command, name, identity string, do func(*etcdfile.File) error) error {
 	file, err := etcdfile.OpenSnapshot(cmd.Context(), name, etcdfile.SnapshotOptions{IdentityFile: identity})
 	if err != nil {
 		return err
@@ -119,6 +119,9 @@ func withFile(cmd *cobra.Command, name, identity string, do func(*etcdfile.File)
 	}
 	if err == nil {
 		if wrong := f.CheckHash(file); wrong != nil && !errors.Is(wrong, etcdfile.ErrNoHash) {
+			if !isEtcdTool(a) {
+				return fmt.Errorf("a restore would reject %s: %w; use another copy, or restore it with --skip-hash-check", name, wrong)
+			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: a restore would reject %s: %v\n", name, wrong)
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/backup/archive"
-	"github.com/kvorum/kvorum/internal/backup/etcdfile"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 )
@@ -36,7 +35,10 @@ type verified struct {
 	Changes    int            `json:"changes"`         // undamaged files of changes
 	Damaged    int            `json:"damaged"`
 	Unreadable int            `json:"unreadable"`
+	Recorded   int            `json:"recorded,omitempty"` // damaged files that the cluster remembers
 	Restore    cli.Object     `json:"restore,omitempty"`
+
+	damagedFiles []archive.Backup
 }
 
 type verifiedFile struct {
@@ -128,17 +130,13 @@ func (v *verification) list() (selection, error) {
 func (v *verification) read(b archive.Backup, isNewest bool) (result string, err error) {
 	ctx := v.cmd.Context()
 	if b.Pieces && !isNewest { // it shares most pieces, which need not be read again
-		result, err = "matches its checksums", v.from.Check(ctx, b)
-	} else {
-		content := etcdfile.NewStreamHash()
-		if err = v.from.Read(ctx, b, content); err == nil {
-			return "complete and undamaged", content.Check()
-		}
+		return "matches its checksums", v.from.Check(ctx, b)
 	}
-	if errors.Is(err, archive.ErrNoIdentity) {
-		return "matches its checksum; to read its content, its private key is needed (--identity)", v.from.Check(ctx, b)
+	whole, err := v.from.Verify(ctx, b)
+	if !whole {
+		return "matches its checksum; to read its content, its private key is needed (--identity)", err
 	}
-	return result, err
+	return "complete and undamaged", err
 }
 
 // record stores the result for a file, and prints it unless the file is an undamaged file of changes.
@@ -159,10 +157,11 @@ func (v *verification) summarize(all []archive.Backup) error {
 	damaged, unread, changes := 0, 0, 0
 	for _, b := range all {
 		switch err := v.results[idOf(b)]; {
-		case errors.Is(err, archive.ErrUnreadable):
-			unread++
-		case err != nil:
+		case archive.IsDamage(err):
 			damaged++
+			v.summary.damagedFiles = append(v.summary.damagedFiles, b)
+		case err != nil:
+			unread++
 		case b.IsChanges():
 			changes++
 		}

@@ -3,6 +3,7 @@ package recovery
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -63,7 +64,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			progress := tty.NewProgress(cmd)
 			o := restore.RecoverOptions{From: best.Dir, DataDir: dataDir, Progress: progress.Set}
 			if !best.complete {
-				o.BumpRevision = state.DefaultBump
+				o.BumpRevision, o.Now = state.DefaultBump, time.Now()
 			}
 			err = local.KeepOwner(dataDir, func() error { return restore.Recover(cmd.Context(), o) })
 			progress.Finish()
@@ -83,7 +84,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 func printRecovered(w io.Writer, from restore.Remains, o restore.RecoverOptions) {
 	fmt.Fprintf(w, "\nThe state at revision %d is now in %s. %s is as it was.\n", from.Revision, o.DataDir, from.Dir)
 	if o.BumpRevision > 0 {
-		fmt.Fprintf(w, "Revisions continue above %d, so that clients that have seen missing changes read everything again.\n", from.Revision+int64(o.BumpRevision))
+		fmt.Fprintf(w, "Revisions continue far above %d, so that clients that have seen missing changes read everything again.\n", from.Revision)
 	}
 	if from.ReadReplica {
 		fmt.Fprintln(w, "The read replica has become a voter: remove --replica from its flags.")

@@ -52,12 +52,16 @@ func restoreSnapshot(ctx context.Context, o cli.RestoreOptions, etcdLayout bool)
 	if err != nil {
 		return err
 	}
+	var now time.Time
+	if o.DefaultBump && len(cluster) == 1 {
+		now = time.Now()
+	}
 	tuning.PrepareLoad()
 	run := func() error {
 		return restore.Run(ctx, restore.Options{
 			Snapshot: o.Snapshot, IdentityFile: o.IdentityFile, DataDir: o.DataDir, WALDir: o.WALDir, EtcdLayout: etcdLayout,
 			Name: o.Name, InitialCluster: cluster, Token: o.Token, PeerURLs: peerURLs,
-			SkipHashCheck: o.SkipHashCheck, BumpRevision: o.BumpRevision, Progress: o.Progress,
+			SkipHashCheck: o.SkipHashCheck, BumpRevision: o.BumpRevision, Now: now, Progress: o.Progress,
 			HoldFormat: holdsFormat(),
 		})
 	}
@@ -79,7 +83,7 @@ func holdsFormat() bool {
 // ServerRestorer is "snapshot restore" under the name kvorum. It uses the data directory of "kvorum server" by default,
 // and prints the command that starts the server.
 var ServerRestorer = cli.Restorer{
-	Restore: RestoreSnapshot, Prepare: prepareForServer, DefaultDataDir: "(default: as for kvorum server)",
+	Restore: RestoreSnapshot, Prepare: prepareForServer, DefaultDataDir: "(default: as for kvorum server)", Bump: state.DefaultBump,
 }
 
 func prepareForServer(cmd *cobra.Command, o *cli.RestoreOptions) (finish func(), err error) {
@@ -107,11 +111,25 @@ func prepareForServer(cmd *cobra.Command, o *cli.RestoreOptions) (finish func(),
 	}
 	return func() {
 		warnWithoutAuth(cmd.Context(), w, restore.Options{Snapshot: o.Snapshot, IdentityFile: o.IdentityFile, DataDir: o.DataDir})
+		explainBump(w, *o)
 		if link != "" {
 			linkDataDir(w, link, o.DataDir)
 		}
 		fmt.Fprintf(w, "Start the server, with its other flags:\n\n  %s\n", start)
 	}, nil
+}
+
+// explainBump prints what the default of --bump-revision has done.
+func explainBump(w io.Writer, o cli.RestoreOptions) {
+	if !o.DefaultBump {
+		return
+	}
+	if cluster, _ := config.ParseInitialCluster(o.InitialCluster); len(cluster) == 1 { // the restore has validated it
+		fmt.Fprintln(w, "Revisions continue above all earlier ones, and the history is compacted. --bump-revision 0 keeps both.")
+		return
+	}
+	fmt.Fprintf(w, "Revisions continue %d higher, and the history is compacted. That number is constant, so that all members agree.\n"+
+		"A second restore of this file needs a larger one on all members, such as --bump-revision %d.\n", o.BumpRevision, 2*o.BumpRevision)
 }
 
 // hasMember reports whether a directory contains the data of a member.
@@ -171,6 +189,9 @@ The revision is bumped far above the last saved one, and earlier history is comp
 makes clients that have seen later revisions, such as Kubernetes caches, read everything
 again. --bump-revision=0 disables it.
 
+If authentication is enabled in the newest saved state, a restore of an earlier state keeps
+the newest users and roles, so that it grants no access that was withdrawn since.
+
 With --prefix, the cluster keeps running. The command restores a temporary copy into a new
 --data-dir, with its history, and prints the steps that copy the prefix to the cluster.
 
@@ -195,6 +216,9 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 					return err
 				}
 				o.BumpRevision = 0
+			}
+			if !cmd.Flags().Changed("bump-revision") {
+				o.Now = time.Now()
 			}
 			chosen := o.DataDir != "" || name != ""
 			o.DataDir = cmp.Or(o.DataDir, settings.DataDir)
@@ -242,6 +266,10 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			})
 			out := cmd.OutOrStdout()
 			fmt.Fprintf(out, "Restored revision %d, the state at %s, to %s.\n", r.Revision, r.Time.Local().Format(time.DateTime), o.DataDir)
+			if !r.UsersSaved.IsZero() {
+				fmt.Fprintf(out, "Users and roles are the newest saved ones, of %s. --old-users restores those of the earlier state.\n",
+					r.UsersSaved.Local().Format(time.DateTime))
+			}
 			for line := range strings.Lines(r.Warning) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", strings.TrimSpace(line))
 			}
@@ -260,7 +288,8 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
 	fs.StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
 	fs.StringVar(&o.AuthorityFile, "authority-file", "", "copy of the cluster's tls/authority.pem, if the data directory has lost it")
-	fs.Uint64Var(&o.BumpRevision, "bump-revision", state.DefaultBump, "increase the revision by this number; 0 keeps revisions and history unchanged")
+	fs.Uint64Var(&o.BumpRevision, "bump-revision", state.DefaultBump, "increase the revision by this number; 0 keeps revisions and history. The default grows with the clock")
+	fs.BoolVar(&o.OldUsers, "old-users", false, "restore the users and roles of the chosen state too, instead of the newest saved ones")
 	fs.StringVar(&prefix, "prefix", "", "restore a temporary copy, and print how to copy this prefix to the running cluster")
 	cmd.MarkFlagsMutuallyExclusive("prefix", "bump-revision")
 	addHistoryFlag(cmd, &o)

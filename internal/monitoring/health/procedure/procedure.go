@@ -93,7 +93,7 @@ func ToRestore(location string, revision int64, on Member) Restore {
 		Copy: []Step{
 			{"Restore into a new directory", restore + " --data-dir copy --bump-revision=0"},
 			StartCopy("copy"),
-			{"Read from it, with the users and passwords of the restored time", "kvorum --endpoints " + CopyURL + " get --prefix /"},
+			{"Read from it, with the newest saved users and passwords", "kvorum --endpoints " + CopyURL + " get --prefix /"},
 			{Text: "Stop that server, and delete its directory, which holds the whole store unencrypted"},
 		},
 	}

@@ -28,7 +28,10 @@ type Backups interface {
 	// Save makes a backup now.
 	Save(ctx context.Context) (Backup, error)
 
-	// Verify reads a backup and compares it with its checksum.
+	// Damaged returns the IDs of the files that the cluster has recorded as damaged. It does not block.
+	Damaged() []string
+
+	// Verify reads a backup or a file of changes, and records whether it is damaged.
 	Verify(ctx context.Context, id string) (Backup, error)
 }
 
@@ -42,11 +45,15 @@ type Backup struct {
 	Revision  int64
 	Size      int64
 	Encrypted bool
+
+	Damage   string // what a verification has found, or ""
+	Recorded bool   // the cluster remembers the damage
 }
 
 func backupOf(b Backup) *apiclient.Backup {
 	return &apiclient.Backup{
-		ID: b.ID, Time: health.Time{Time: b.Time}, Revision: b.Revision, Size: b.Size, Encrypted: b.Encrypted, Verified: true,
+		ID: b.ID, Time: health.Time{Time: b.Time}, Revision: b.Revision, Size: b.Size, Encrypted: b.Encrypted,
+		Verified: b.Damage == "", Error: b.Damage, Recorded: b.Recorded,
 	}
 }
 
@@ -82,14 +89,7 @@ func (bs backupStore) verifyBackup(r *request) (*apiclient.Backup, error) {
 		return nil, errNoBackups
 	}
 	b, err := bs.options.Backups.Verify(r.Context(), r.PathValue("id"))
-	if err != nil && b.ID == "" {
-		return nil, err
-	}
-	response := backupOf(b)
-	if err != nil {
-		response.Verified, response.Error = false, err.Error()
-	}
-	return response, nil
+	return backupOf(b), err
 }
 
 // restoreSteps returns how to restore the cluster on the machine of this member, or a copy anywhere.

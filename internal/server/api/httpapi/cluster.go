@@ -44,7 +44,7 @@ func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
 	c.HistorySince = health.Time{Time: milliseconds(since)}
 	mon.addFollowing(r, c)
 	if b := mon.options.Backups; b != nil {
-		c.Backup = &health.Backup{Location: b.Location(), EverySeconds: b.Interval().Seconds()}
+		c.Backup = &health.Backup{Location: b.Location(), EverySeconds: b.Interval().Seconds(), Damaged: b.Damaged()}
 	}
 	c.SetMembers(mon.ask())
 	if mon.gate.Auth.AllowNow(r.ctx, operator.check) == nil { // the findings name other users

@@ -364,8 +364,8 @@ func (a *API) maintenanceRoutes() []memberRoute {
 		},
 		{
 			Route: route.Route{
-				Pattern: "POST /api/v1/backups/{id}/verify", Name: "verifyBackup", Reads: true, Summary: "Verify a backup",
-				Parameters: []route.Parameter{route.Text("id", "ID of the backup.")},
+				Pattern: "POST /api/v1/backups/{id}/verify", Name: "verifyBackup", Reads: true, Summary: "Verify a backup, and record any damage",
+				Parameters: []route.Parameter{route.Text("id", "ID of the backup, or of a file of changes.")},
 			},
 			handler: handle(stored.verifyBackup), right: backups,
 		},

@@ -15,6 +15,9 @@ import (
 // open watches are checked again, and backups and following clusters pick it up as they do a new user.
 type AdminRecord = auth.Record
 
+// DamagedBackupKind is the kind of the records that name damaged backups. Unlike the other kinds, it restricts no access.
+const DamagedBackupKind = "damaged-backup"
+
 // AdminRecord returns the value of a record.
 func (v *View) AdminRecord(kind, name string) (value string, ok bool) {
 	return v.auth.Record(kind, name)

@@ -8,7 +8,7 @@ await "grep before-4 $PRIVATE/watch.log"
 # A watch that reaches a server without a leader is canceled, so it must not see the shutdown or the start.
 kill -STOP "${pid[watch]}"
 finish m1 KILL
-kvorum snapshot restore s.db --data-dir restored --name m1 \
+kvorum snapshot restore s.db --data-dir restored --name m1 --bump-revision 0 \
 	--initial-cluster "m1=http://${peer[m1]}" --initial-advertise-peer-urls "http://${peer[m1]}"
 serve m1 --data-dir restored
 kill -CONT "${pid[watch]}"

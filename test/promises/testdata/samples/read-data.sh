@@ -31,7 +31,7 @@ if [ "$VERSION" != 0.1.0 ]; then
 fi
 finish killed
 
-restored "a snapshot" kvorum snapshot restore "$samples/snapshot.db" \
+restored "a snapshot" kvorum snapshot restore "$samples/snapshot.db" --bump-revision 0 \
 	--initial-cluster default=unix://restored:1 --initial-advertise-peer-urls unix://restored:1
 exits 'kvorum backup verify $samples/encrypted --all --identity $PRIVATE/identity'
 encrypted=(kvorum restore "$samples/encrypted" --identity "$PRIVATE/identity" --bump-revision 0)
