@@ -37,11 +37,11 @@ paths:
     post:
       operationId: verifyBackup
       tags: [cluster]
-      summary: Verify a backup
+      summary: Verify a backup, and record any damage
       x-permission: ['role system:backup']
       x-consistency: local
       parameters:
-        - {name: id, in: path, required: true, schema: {type: string}, description: ID of the backup.}
+        - {name: id, in: path, required: true, schema: {type: string}, description: 'ID of the backup, or of a file of changes.'}
       responses:
         "200":
           description: Success.
@@ -1607,6 +1607,7 @@ components:
         encrypted: {type: boolean}
         error: {type: string, description: Why the verification has failed.}
         id: {type: string}
+        recorded: {type: boolean, description: The cluster remembers that the backup is damaged.}
         revision: {type: integer, format: int64}
         size: {type: integer, format: int64}
         time: {type: string, format: date-time, nullable: true}
@@ -1785,6 +1786,7 @@ components:
       type: object
       required: [location, every_seconds, last, next, restorable, verified, error]
       properties:
+        damaged: {type: array, items: {type: string}}
         error: {type: string}
         every_seconds: {type: number}
         fork: {type: string}

@@ -117,7 +117,8 @@ func Inspect(args, env []string, called string) (Report, error) {
 		r.Errors = append(r.Errors, p.locate(strings.TrimPrefix(e.Error(), "config: ")))
 	}
 	for _, n := range p.notes {
-		if n.Text = p.locate(n.Text); n.Level >= slog.LevelError {
+		n.Text = p.locate(n.Text)
+		if n.Level >= slog.LevelError {
 			r.Errors = append(r.Errors, n.Text)
 		} else {
 			r.Notes = append(r.Notes, n)
