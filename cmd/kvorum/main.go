@@ -62,6 +62,7 @@ func newRoot() *cobra.Command {
 	a.Hooks.LocalCAs = local.RunningCAFiles
 	a.Hooks.BeforeBackup = local.UseServiceBackups
 	a.Hooks.CertificateLogin = access.LoginWithoutQuorum
+	a.Hooks.LocalLogin = access.LocalLogin
 	return root
 }
 

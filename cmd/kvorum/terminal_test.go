@@ -134,7 +134,8 @@ func TestGrammar_CommandsFindTheLocalServer(t *testing.T) {
 	term.run(`kvorum cert client ann`)
 	var join struct{ Command, Join, Token string }
 	err := json.Unmarshal([]byte(term.run(`kvorum join-token -w json`)), &join)
-	if err != nil || !strings.HasSuffix(join.Command, " --join "+join.Join+" --join-token "+join.Token) {
+	if err != nil || !strings.HasPrefix(join.Command, "KVORUM_JOIN_TOKEN="+join.Token+" kvorum ") ||
+		!strings.HasSuffix(join.Command, " --join "+join.Join) {
 		t.Errorf("join-token prints %+v: %v", join, err)
 	}
 	for _, line := range []string{

@@ -73,16 +73,15 @@ func ExitByStatus(o *options) { o.exitByStatus = true }
 func (a *App) Connect(cmd *cobra.Command, do func(context.Context, *Session) error, opts ...Option) error {
 	o := a.options(TerminalOf(cmd), opts)
 	o.warnings = cmd.ErrOrStderr()
+	var s *Session
+	var err error
 	if o.config == nil {
-		cfg, err := a.Config(cmd)
-		if err != nil {
-			return err
-		}
-		o.config = &cfg
+		s, err = a.openByFlags(cmd, o)
+	} else {
+		s, err = a.openExplained(cmd.Context(), *o.config, o)
 	}
-	s, err := a.open(cmd.Context(), *o.config, o)
 	if err != nil {
-		return a.ExplainOpen(cmd.Context(), *o.config, err)
+		return err
 	}
 	defer s.Close()
 
@@ -113,6 +112,14 @@ func (a *App) options(notices io.Writer, opts []Option) options {
 		set(&o)
 	}
 	return o
+}
+
+func (a *App) openExplained(ctx context.Context, cfg clientv3.Config, o options) (*Session, error) {
+	s, err := a.open(ctx, cfg, o)
+	if err != nil {
+		return nil, a.ExplainOpen(ctx, cfg, err)
+	}
+	return s, nil
 }
 
 func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Session, err error) {

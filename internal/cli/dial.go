@@ -32,6 +32,7 @@ const (
 // Called as etcdctl, the program leaves the waiting to the client library, as etcd's does.
 func (s *Session) connect(ctx context.Context) error {
 	if s.app.Called != Etcdctl && !couldConnect(ctx, s.ActiveConnection()) {
+		s.wasRefused = true
 		if remainRefused(ctx, s.Config.Endpoints, s.options.startupWait, s.options.notices) {
 			return errRefused
 		}

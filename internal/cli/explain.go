@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/monitoring/health"
+	"github.com/kvorum/kvorum/internal/system/datadir"
 )
 
 // Explain adds an exit code and, if there is a remedy, a hint to the error of a request. It returns a failure unchanged.
@@ -45,6 +46,10 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	case errors.Is(err, rpctypes.ErrUserEmpty):
 		f.Code = exit.Permission
 		f.Hint = "The server requires authentication: add --user NAME."
+		if a.Hooks.LocalLogin != nil {
+			f.Hint += "\nA new cluster has the user root, with the password in the file " + datadir.InitialRootPassword +
+				" of its first member's data directory."
+		}
 		if cfg.Username != "" {
 			f.Hint = fmt.Sprintf("The password of user %q is empty, so the client did not log in.", cfg.Username)
 		}
@@ -52,7 +57,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 		f.Code = exit.Permission
 		f.Hint = fmt.Sprintf("Check the name and password of user %q.", cfg.Username)
 		if cfg.Password != "" && cfg.Password == os.Getenv("KVORUM_PASSWORD") {
-			f.Hint += " The password is that of KVORUM_PASSWORD: unset it to be prompted, or use --user NAME:PASSWORD."
+			f.Hint += " The password is that of KVORUM_PASSWORD: unset it to be prompted, or correct it."
 		}
 	case errors.Is(err, rpctypes.ErrInvalidAuthToken), errors.Is(err, rpctypes.ErrAuthOldRevision):
 		f.Code = exit.Permission

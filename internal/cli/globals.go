@@ -131,12 +131,12 @@ func (a *App) RequestBytesMax(cmd *cobra.Command) int {
 	return cmp.Or(max(0, int(variable)), max(0, a.MaxRequestBytes), 2<<20)
 }
 
-// Config returns the configuration of a client according to the flags.
+// Config returns the configuration of a client according to the flags, with the login of Hooks.LocalLogin if it applies.
 func (a *App) Config(cmd *cobra.Command) (clientv3.Config, error) {
 	if err := a.resolve(cmd); err != nil {
 		return clientv3.Config{}, err
 	}
-	return a.ClientConfig(cmd)
+	return a.withLocalLogin(cmd)
 }
 
 // ConfigWithoutQuorum is Config for commands that report which members are down. A cluster without a quorum cannot
@@ -150,7 +150,7 @@ func (a *App) ConfigWithoutQuorum(cmd *cobra.Command) (clientv3.Config, error) {
 		login = a.Hooks.CertificateLogin(cmd.Context(), &a.Globals)
 	}
 	if login == nil {
-		return a.ClientConfig(cmd)
+		return a.withLocalLogin(cmd)
 	}
 
 	cmd.PrintErrln("The member reaches no quorum, so it cannot check passwords. Using a certificate instead.")
@@ -329,7 +329,7 @@ func (a *App) auth(cmd *cobra.Command) (*clientv3.AuthConfig, error) {
 		return nil, &exit.Failure{
 			Code: exit.BadArgs,
 			Err:  fmt.Errorf("no password for user %q", a.User),
-			Hint: "Type it at the prompt, pass it on standard input, or set --password or the environment variable KVORUM_PASSWORD.",
+			Hint: "Type it at the prompt, pass it on standard input, or set the environment variable KVORUM_PASSWORD.",
 		}
 	}
 	a.pipedPassword = tty.TerminalInput(cmd) == nil

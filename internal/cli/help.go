@@ -142,7 +142,7 @@ func (a *App) printOverview(root *cobra.Command) {
 	for _, s := range sections {
 		titleWidth = max(titleWidth, len(s.title))
 		for _, cmd := range s.commands {
-			if slices.Contains(a.listed, listed{cmd, true}) {
+			if slices.ContainsFunc(a.listed, func(l listed) bool { return l.cmd == cmd && l.common }) {
 				common.commands = append(common.commands, cmd)
 			}
 		}

@@ -32,6 +32,10 @@ type Hooks struct {
 	// CertificateLogin is called by App.ConfigWithoutQuorum. It returns nil unless the cluster has no quorum and a
 	// client certificate can replace the password.
 	CertificateLogin func(context.Context, *Globals) *CertificateLogin
+
+	// LocalLogin returns a configuration that logs in as root, and the endpoints to use with it. The configuration is nil
+	// unless an endpoint is that of a member on this machine that requires a login, and this process may read its files.
+	LocalLogin func(endpoints []string) (secure []string, _ *tls.Config)
 }
 
 // A Hook is a value without which a flag or subcommand does not exist.

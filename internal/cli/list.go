@@ -1,6 +1,10 @@
 package cli
 
-import "github.com/spf13/cobra"
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+)
 
 // A Group is the commands for one task in the help.
 type Group struct {
@@ -57,12 +61,14 @@ type Entry struct {
 	New    func(*App) *cobra.Command
 	Group  *Group
 	Places Places
+	Agent  bool // it acts for an application, and so never uses Hooks.LocalLogin
 }
 
 // listed is a command that was added for an Entry.
 type listed struct {
 	cmd    *cobra.Command
 	common bool
+	agent  bool
 }
 
 // Add adds to root those of the entries that the program has under its name.
@@ -84,8 +90,12 @@ func (a *App) Add(root *cobra.Command, entries ...Entry) {
 			cmd.Annotations = map[string]string{inEtcdctl: "true"}
 		}
 		a.AddBelow(root, cmd)
-		a.listed = append(a.listed, listed{cmd, e.Places&Common != 0})
+		a.listed = append(a.listed, listed{cmd, e.Places&Common != 0, e.Agent})
 	}
+}
+
+func (a *App) isAgent(cmd *cobra.Command) bool {
+	return slices.ContainsFunc(a.listed, func(l listed) bool { return l.agent && l.cmd == cmd })
 }
 
 // inEtcdctl is the annotation of the top-level commands that etcdctl has too.

@@ -27,6 +27,7 @@ type Session struct {
 	app     *App
 	options options
 
+	wasRefused    bool // the first attempt to connect has failed
 	warnedOfStale atomic.Bool
 }
 

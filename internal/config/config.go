@@ -113,6 +113,7 @@ type Server struct {
 	AuthToken AuthToken
 
 	InitialRootPasswordFile string
+	OpenAccess              bool
 
 	// Audit log
 	Audit Audit

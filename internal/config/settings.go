@@ -165,7 +165,7 @@ func settings(s *Server) []group {
 			{name: "authority-file", own: true, value: text(&s.AuthorityFile),
 				help: "File with the CA of a cluster that issues its own certificates, written by kvorum cert authority. With it, members can bootstrap such a cluster together and need no token to join. It does not replace the CA of a member that has data."},
 			{name: "host", own: true, value: text(&s.Host),
-				help: "IP address or DNS name at which other machines reach this one. The member listens there for members and clients, both with TLS, and for local clients without TLS, unless listen-peer-urls or listen-client-urls are set."},
+				help: "IP address or DNS name at which other machines reach this one. The member listens there for members and clients, both with TLS, and for local clients without TLS, unless listen-peer-urls or listen-client-urls are set. If it bootstraps a cluster, it enables authentication, and writes the password of root to the file initial-root-password in its data directory."},
 			{name: "discovery-token", value: text(&s.Discovery.Token), keys: discovery("token"),
 				help: "Token of the new cluster in the discovery service, which is another etcd cluster."},
 			{name: "discovery-endpoints", value: list(&s.Discovery.Endpoints), keys: discovery("endpoints"),
@@ -283,6 +283,8 @@ func settings(s *Server) []group {
 		{"Auth", []setting{
 			{name: "initial-root-password-file", own: true, value: text(&s.InitialRootPasswordFile),
 				help: "File with a password. If authentication is disabled, the member enables it before it serves clients, and adds the user root with this password unless that user exists."},
+			{name: "open-access", own: true, def: "false", value: truth(&s.OpenAccess),
+				help: "Leave authentication disabled in a new cluster with host, so that anyone who reaches it may read and write everything. It has no effect on an existing cluster."},
 			{name: "auth-token", def: "simple", value: authToken(&s.AuthToken),
 				help: "Type of tokens: simple, or jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m. Without priv-key, tokens are only verified."},
 			{name: "bcrypt-cost", def: "10", value: number(&s.Requests.BcryptCost, 0, math.MaxInt),

@@ -75,7 +75,7 @@ func (p *preparation) prepare(metrics *metric.Registry, log *slog.Logger) []erro
 	}
 	return []error{
 		apiErr, backupErr, dirErr, checkNeighbors(s, p.start), logErr, clientErr, peerErr, followErr,
-		prefixed("--audit-log-file", checkAuditFile(s)),
+		prefixed("--audit-log-file", checkAuditFile(s)), checkInitialPassword(s, p.start),
 	}
 }
 

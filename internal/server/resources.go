@@ -1,6 +1,8 @@
 package server
 
 import (
+	"net/url"
+	"slices"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/system/host"
@@ -12,12 +14,13 @@ import (
 func (s *Server) machineFacts() func() host.Facts {
 	memoryAtStart, limit := host.Memory(), s.listeners.limit
 	exposed := !s.Settings.Witness && !netaddr.OnlyLoopback(s.Settings.ListenClientURLs.Strings()...)
+	anonymous := !s.Settings.Witness && s.acceptsAnonymousMachines()
 	kernel := host.Kernel()
 	return func() host.Facts {
 		f := host.Look(s.dir.Path)
 		f.Kernel = kernel
 		f.Memory, f.MemoryAtStart = host.Memory(), memoryAtStart
-		f.Exposed, f.OwnCA = exposed, s.Settings.PeerTLS.Cluster
+		f.Exposed, f.Anonymous, f.OwnCA = exposed, anonymous, s.Settings.PeerTLS.Cluster
 		f.ForeignCallers = s.listeners.foreignCallers.suspecting(s.member.View())
 		f.Connections, f.ConnectionsMax = int64(limit.Open()), int64(limit.Max-reserved(limit))
 		if f.ConnectionsRunOut() {
@@ -29,6 +32,13 @@ func (s *Server) machineFacts() func() host.Facts {
 		f.CertificateFile, f.CertificateIsCA = first.File, first.CA
 		return f
 	}
+}
+
+// acceptsAnonymousMachines reports whether clients on other machines can connect without a certificate.
+func (s *Server) acceptsAnonymousMachines() bool {
+	return slices.ContainsFunc(slices.Concat(s.Settings.ListenClientURLs, s.Settings.ListenClientHTTPURLs), func(u url.URL) bool {
+		return !netaddr.OnlyLoopback(u.String()) && (isClear(u) || !s.listeners.credentials.RequiresCertificate())
+	})
 }
 
 // firstExpiry returns the certificate of either port that expires first, CAs included.

@@ -150,7 +150,7 @@ func (s *Server) handshakeRisks(ctx context.Context) (all []health.Risk) {
 
 // restartRisks rehearses the next start, and compares its settings with those of the running member.
 func (s *Server) restartRisks(ctx context.Context, parse func() (*config.Server, error)) []health.Risk {
-	r := rehearsal{preparation: preparation{running: s.configured}, listening: s.Settings, authEnabled: s.member.View().Users().Enabled()}
+	r := rehearsal{preparation: preparation{running: s.configured}, listening: s.Settings, authEnabled: s.authEnabled()}
 	var found configerr.Found
 	checked := make(chan error, 1)
 	go func() { // It may wait for a name server or a file server, which must not delay a shutdown.

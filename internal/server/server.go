@@ -30,6 +30,7 @@ import (
 	"github.com/kvorum/kvorum/internal/server/archiver"
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/server/consensus/member"
+	"github.com/kvorum/kvorum/internal/server/startup"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 	"github.com/kvorum/kvorum/internal/system/datadir"
 	"github.com/kvorum/kvorum/internal/system/netaddr"
@@ -196,6 +197,9 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if s.dir, err = start.Open(); err != nil {
 		return nil, err
 	}
+	if start.Action == startup.Bootstrap && generatesPassword(s.Settings) {
+		s.announceLocalLogin(true) // early, for commands that already wait at the client port
+	}
 	if s.audit, err = audit.Open(auditOptions(s.Settings.Audit, s.dir, s.metrics, s.log)); err != nil {
 		return nil, fmt.Errorf("--audit-log-file: %w", err)
 	}
@@ -315,6 +319,9 @@ func (s *Server) serve(ctx context.Context) error {
 		}
 		return errors.Join(err, g.Wait())
 	}
+	authEnabled := s.authEnabled()
+	s.announceLocalLogin(authEnabled)
+	g.Go(func() error { s.maintainLocalLogin(memberCtx, authEnabled); return nil })
 	services, err := s.newServices()
 	if err != nil {
 		stopMember()

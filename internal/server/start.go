@@ -46,6 +46,9 @@ func (s *Server) openMember(
 		if genesis, err = start.Identify(ctx, o, s.dir); err != nil {
 			return nil, err
 		}
+		if err := s.preparePassword(genesis); err != nil {
+			return nil, err
+		}
 	} else if len(s.Settings.Join) > 0 {
 		s.log.Info("this member already belongs to a cluster; --join has no effect", "data-dir", s.dir.Path)
 	}

@@ -67,7 +67,7 @@ func packagedDrill(t *testing.T, variable string) *drill {
 	witness.witness = true
 	witness.startReady()
 	d.client.sh("cp " + m1.dir() + "/tls/ca.crt .")
-	d.secure("--cacert ca.crt")
+	d.useGeneratedRoot()
 	return d
 }
 

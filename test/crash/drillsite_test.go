@@ -74,12 +74,20 @@ func readmeDrill(t *testing.T, flags string) *drill {
 	m1.startReady()
 	m2.command = printed(t, m1.sh("kvorum join-token"), "kvorum server") + " " + flags
 	m2.startReady()
-	_, join, _ := strings.Cut(printed(t, m1.sh("kvorum join-token"), "kvorum server"), " --join ")
-	witness.command, witness.witness = "kvorum witness --join "+join, true
+	token, _, _ := strings.Cut(m2.command, " ")
+	witness.command, witness.witness = token+" kvorum witness --join "+m1.address+":2380", true
 	witness.startReady()
 	d.client.sh("cp " + m1.dir() + "/tls/ca.crt .")
-	d.secure("--cacert ca.crt")
+	d.useGeneratedRoot()
 	return d
+}
+
+// useGeneratedRoot is secure for a cluster that has enabled authentication by itself. The member that has joined lacks
+// the generated password, but its commands log in nevertheless.
+func (d *drill) useGeneratedRoot() {
+	d.hosts[1].awaitSuccess(`sh -c "echo secret | kvorum user passwd root --interactive=false"`)
+	d.login = "--cacert ca.crt --user root:secret"
+	d.write(d.hosts[0])
 }
 
 // etcdDrill returns three members with the flags of etcd's manual, and certificates of another CA.
@@ -153,7 +161,7 @@ func (h *drillHost) shell(script string) []string {
 func (h *drillHost) try(script string) (string, error) {
 	ctx, cancel := context.WithTimeout(h.d.t.Context(), timeout)
 	defer cancel()
-	argv := h.shell("exec " + script)
+	argv := h.shell("exec env " + script)
 	out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput()
 	return string(out), err
 }
@@ -168,7 +176,7 @@ func (h *drillHost) sh(script string) string {
 	return out
 }
 
-func (h *drillHost) start() { h.process = start(h.d.t, h.shell("exec "+h.command)...) }
+func (h *drillHost) start() { h.process = start(h.d.t, h.shell("exec env "+h.command)...) }
 
 func (h *drillHost) startReady() {
 	h.d.t.Helper()
@@ -195,10 +203,11 @@ func (h *drillHost) fails(text string) string {
 	return h.Log.String()
 }
 
-// printed returns the last command with this beginning in an output: on a line of its own, or in backquotes.
+// printed returns the last command with this beginning in an output: on a line of its own, or in backquotes. A
+// variable with a token may precede it.
 func printed(t *testing.T, output, beginning string) string {
 	t.Helper()
-	all := regexp.MustCompile("(?m)(?:^ *|`)("+regexp.QuoteMeta(beginning)+"[^`\n]*)").FindAllStringSubmatch(output, -1)
+	all := regexp.MustCompile("(?m)(?:^ *|`)((?:KVORUM_JOIN_TOKEN=\\S+ )?"+regexp.QuoteMeta(beginning)+"[^`\n]*)").FindAllStringSubmatch(output, -1)
 	if len(all) == 0 {
 		t.Fatalf("no command %q in:\n%s", beginning, output)
 	}

@@ -45,7 +45,7 @@ func newTrustHost(t *testing.T, name string) *trustHost {
 func (h *trustHost) shell(script string) []string {
 	return []string{
 		"env", "-C", h.home, "XDG_STATE_HOME=" + h.home, "PATH=" + filepath.Dir(kvorum) + ":" + os.Getenv("PATH"),
-		"KVORUM_BCRYPT_COST=4", "KVORUM_STRICT_RECONFIG_CHECK=false", "sh", "-c", "exec " + script,
+		"KVORUM_BCRYPT_COST=4", "KVORUM_STRICT_RECONFIG_CHECK=false", "sh", "-c", "exec env " + script,
 	}
 }
 
@@ -110,8 +110,9 @@ func (h *trustHost) serve(flags string) {
 // joinFlags returns the flags with which another member joins this one.
 func (h *trustHost) joinFlags() string {
 	h.t.Helper()
-	_, join, _ := strings.Cut(printed(h.t, h.sh("kvorum join-token"), "kvorum server"), " --join ")
-	return "--join " + join
+	command := printed(h.t, h.sh("kvorum join-token"), "kvorum server")
+	_, join, _ := strings.Cut(command, " --join ")
+	return "--join " + join + " --join-token " + strings.TrimPrefix(strings.Fields(command)[0], "KVORUM_JOIN_TOKEN=")
 }
 
 // startProxy starts a proxy of this member, which uses its certificate.

@@ -36,7 +36,7 @@ func TestCommands_Run(t *testing.T) {
 		all, skip := commands(text), map[string]bool{}
 		for _, c := range all {
 			for i, n := range notRun {
-				if strings.HasPrefix(c, n.begin) {
+				if strings.HasPrefix(strings.TrimPrefix(c, "KVORUM_JOIN_TOKEN=TOKEN "), n.begin) {
 					used[i], skip[c] = true, true
 				}
 			}
@@ -47,6 +47,9 @@ func TestCommands_Run(t *testing.T) {
 				if !skip[c] {
 					if r.work == "" {
 						r.begin(t)
+						if name == "guides/cluster-setup.md" { // its first member enables authentication
+							r.run(t, "kvorum user add root && kvorum auth enable")
+						}
 					}
 					r.run(t, c)
 					continue

@@ -18,7 +18,7 @@ done
 
 step() { echo "== $(date +%T) $*"; }
 init() { pgrep --parent "${container[$1]}" --exact systemd; }
-on() { nsenter --target "$(init "$1")" --mount --uts --ipc --net --pid env -i HOME=/root PATH=/usr/sbin:/usr/bin bash -euc "cd; ${login:-} ${*:2}"; }
+on() { nsenter --target "$(init "$1")" --mount --uts --ipc --net --pid env -i HOME=/root PATH=/usr/sbin:/usr/bin bash -euc "cd; ${*:2}"; }
 within() { # SECONDS COMMAND...
 	local end=$((SECONDS + $1))
 	until "${@:2}" >"$work/last" 2>&1; do
@@ -106,8 +106,7 @@ for m in m2 m3; do on $m "$join; kvorum config check /etc/etcd/etcd.conf; grep ^
 healthy m1
 
 step "4 to 7: users, applications, the CA, and an undo"
-on m1 "kvorum user add root:secret; kvorum auth enable"
-login="export KVORUM_USER=root KVORUM_PASSWORD=secret;"
+on m1 'KVORUM_USER=root:$(cat /var/lib/kvorum/default/initial-root-password) kvorum user list'
 on m1 "kvorum role add shop; kvorum user add shop:shop; kvorum user grant-role shop shop"
 for prefix in /shop/ /kvorum/; do on m1 "kvorum role grant-permission shop readwrite --prefix $prefix"; done
 on m1 "cat /var/lib/kvorum/default/tls/ca.crt" | on app "cat >/etc/kvorum/ca.crt"
@@ -171,7 +170,7 @@ within 60 on m4 "[ \$(kvorum backup list -w json | jq .latest.revision) -ge $rev
 undisturbed
 
 step "renew all certificates, with a new CA, and restart each member"
-rotate=$(on m1 kvorum cert rotate | grep -o 'kvorum cert rotate --join.*')
+rotate=$(on m1 kvorum cert rotate | grep -o 'KVORUM_JOIN_TOKEN=.*')
 for m in m2 m4; do on $m "$rotate"; done
 on m1 "cat /var/lib/kvorum/default/tls/ca.crt" | on app "cat >ca.new && mv ca.new /etc/kvorum/ca.crt"
 within 30 on m1 kvorum cert rotate --finish

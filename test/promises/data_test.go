@@ -17,7 +17,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -303,8 +302,8 @@ func makeData(t *testing.T, stored, program string, killed bool) {
 		endpoint := "--endpoints=" + s.ClientAddr
 		run(t, program, endpoint, "snapshot", "save", filepath.Join(dir, "snapshot.db"))
 		run(t, program, endpoint, "backup", "now", filepath.Join(dir, "backups"))
-		command := strings.Fields(run(t, program, "join-token", "--data-dir="+s.DataDir, "--validity="+century.String()))
-		if err := os.WriteFile(filepath.Join(dir, "token"), []byte(command[slices.Index(command, "--join-token")+1]), 0o600); err != nil {
+		token := regexp.MustCompile(`kvj1_\S+`).FindString(run(t, program, "join-token", "--data-dir="+s.DataDir, "--validity="+century.String()))
+		if err := os.WriteFile(filepath.Join(dir, "token"), []byte(token), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		s.Stop()

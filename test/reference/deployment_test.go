@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -180,14 +181,13 @@ func (d *deployment) join(members ...*member) {
 	})
 }
 
-// joinFlags returns the flags --join and --join-token of a printed command.
+// joinFlags returns the flags --join and --join-token for a printed command.
 func (d *deployment) joinFlags(output string) string {
 	_, rest, found := strings.Cut(output, " --join ")
 	if !found {
 		d.t.Fatalf("no command with --join in:\n%s", output)
 	}
-	rest, _, _ = strings.Cut(rest, "\n")
-	return "--join " + rest
+	return "--join " + strings.Fields(rest)[0] + " --join-token " + regexp.MustCompile(`kvj1_\S+`).FindString(output)
 }
 
 // distributeCA replaces the clients' copy of ca.crt.

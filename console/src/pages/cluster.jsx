@@ -259,7 +259,7 @@ function Add({ cluster, instead, close }) {
           {issues && ' “kvorum join-token” prints its token on a machine of the cluster.'}
         </p>
         <Command
-          command={`kvorum witness --join ${peer.replace(/^https?:\/\//, '')}${issues ? ' --join-token TOKEN' : ''}`}
+          command={`${issues ? 'KVORUM_JOIN_TOKEN=TOKEN ' : ''}kvorum witness --join ${peer.replace(/^https?:\/\//, '')}`}
         />
         <div class="choices">
           <button type="button" onClick={close}>

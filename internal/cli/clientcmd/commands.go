@@ -48,18 +48,18 @@ var entries = []cli.Entry{
 	{New: folders.ExportCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
 	{New: folders.CopyCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
 	{New: folders.MoveCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
-	{New: syncdir.Command, Group: cli.GroupFolders, Places: cli.InKvorum | cli.Common},
+	{New: syncdir.Command, Group: cli.GroupFolders, Places: cli.InKvorum | cli.Common, Agent: true},
 	{New: syncdir.MachinesCommand, Group: cli.GroupFolders, Places: cli.InKvorum},
 
-	{New: discovery.RegisterCommand, Group: cli.GroupServices, Places: cli.InKvorum | cli.Common},
+	{New: discovery.RegisterCommand, Group: cli.GroupServices, Places: cli.InKvorum | cli.Common, Agent: true},
 	{New: discovery.ServicesCommand, Group: cli.GroupServices, Places: cli.InKvorum},
 	{New: discovery.DrainCommand, Group: cli.GroupServices, Places: cli.InKvorum},
 
-	{New: locks.LockCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.InEtcdctl | cli.Common},
-	{New: locks.ElectCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.InEtcdctl},
+	{New: locks.LockCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.InEtcdctl | cli.Common, Agent: true},
+	{New: locks.ElectCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.InEtcdctl, Agent: true},
 	{New: locks.ListCommand, Group: cli.GroupLocks, Places: cli.InKvorum},
 	{New: queues.EnqueueCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.Common},
-	{New: queues.WorkCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.Common},
+	{New: queues.WorkCommand, Group: cli.GroupLocks, Places: cli.InKvorum | cli.Common, Agent: true},
 	{New: queues.Command, Group: cli.GroupLocks, Places: cli.InKvorum},
 
 	{New: auth.AuthCommand, Group: cli.GroupUsers, Places: cli.InKvorum | cli.InEtcdctl},
@@ -87,7 +87,7 @@ var entries = []cli.Entry{
 
 	{New: bench.Command, Group: cli.GroupUtility, Places: cli.InKvorum},
 	{New: bench.CheckCommand, Group: cli.GroupUtility, Places: cli.InKvorum | cli.InEtcdctl},
-	{New: mirror.Command, Group: cli.GroupUtility, Places: cli.InKvorum | cli.InEtcdctl},
+	{New: mirror.Command, Group: cli.GroupUtility, Places: cli.InKvorum | cli.InEtcdctl, Agent: true},
 	{New: backups.HashFileCommand, Group: cli.GroupUtility, Places: cli.InKvorum | cli.InEtcdutl},
 	{New: backups.MigrateCommand, Group: cli.GroupUtility, Places: cli.InEtcdutl},
 	{New: completionCommand, Group: cli.GroupUtility, Places: everywhere},

@@ -118,6 +118,7 @@ func aboutSettings(c *Cluster) (list []Todo) {
 			})
 		}
 	}
+	list = append(list, aboutOpenAccess(c)...)
 	if c.local() {
 		return list // a local cluster is an experiment, and needs no production advice
 	}
@@ -143,6 +144,26 @@ func aboutSettings(c *Cluster) (list []Todo) {
 		})
 	}
 	return list
+}
+
+// aboutOpenAccess returns a finding if clients on other machines need neither a user nor a certificate.
+func aboutOpenAccess(c *Cluster) []Todo {
+	var open []string
+	for _, m := range c.Members {
+		if !c.Auth && !m.Witness && m.Machine != nil && m.Machine.Anonymous {
+			open = append(open, m.label())
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return []Todo{{
+		ID: "open-access", Level: Hint, Title: "Other machines can read and write all keys without authentication",
+		Text: "Anyone who reaches the client port of " + and(open) + " has full access. Give each client a user, and then " +
+			"enable authentication.",
+		Commands: []string{"kvorum user add root", "kvorum auth enable"},
+		Page:     "access", PageTitle: "Show the users",
+	}}
 }
 
 // mayTakeBackups reports whether a member can lead, and either has a backup destination or has not reported whether it

@@ -101,6 +101,17 @@ func TestNoBackups_RequiresTheFactsOfAllPossibleLeaders(t *testing.T) {
 	}
 }
 
+func TestAdvice_ReportsOpenAccessFromOtherMachines(t *testing.T) {
+	for _, tt := range []struct{ auth, anonymous, want bool }{{false, true, true}, {true, true, false}, {false, false, false}} {
+		c := scene("vvv")
+		c.Auth, c.Members[1].Machine = tt.auth, &host.Facts{Exposed: true, Anonymous: tt.anonymous}
+		c.Todo = aboutSettings(c)
+		if slices.Contains(findings(c), "open-access") != tt.want {
+			t.Errorf("%+v: %v", tt, findings(c))
+		}
+	}
+}
+
 func TestShares(t *testing.T) {
 	got := shares(map[string][]string{"0.9": {"m1", "m2"}, "": {"m3"}})
 	if want := "m1 and m2: 0.9, m3: none"; got != want {

@@ -31,6 +31,8 @@ const formatVersion = 4
 //	LOCK            id of the process that holds the lock
 //	identity.json   the Identity; written before anything else
 //	tls/            certificates that the cluster has made itself
+//	local-login     where commands on this machine log in with those
+//	initial-root-password  the password that the bootstrap has generated
 //	wal/            the write-ahead log
 //	synced          how far the log was synced
 //	table/          the state: keys, leases, members

@@ -79,7 +79,7 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 	encoded, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	data, err := base64.RawURLEncoding.DecodeString(encoded)
 	if !ok || err != nil || len(data) != tokenBytes {
-		return t, errors.New("not a join token: copy the whole line that join-token prints")
+		return t, errors.New("not a join token: copy the whole token that join-token prints")
 	}
 	t.expiry = time.Unix(int64(binary.BigEndian.Uint64(data)), 0)
 	copy(t.fingerprint[:], data[8:])

@@ -18,6 +18,9 @@ const (
 	Received = "received"      // the directory for snapshots from other members
 
 	Certificates = "tls" // the directory of the certificates that the cluster issues
+
+	InitialRootPassword = "initial-root-password" // the file with the password that a bootstrap has generated
+	LocalLogin          = "local-login"           // the listen URLs for clients, one per line, if commands can log in with the CA
 )
 
 // IsNew reports whether a directory is missing or has no identity yet. A directory that cannot be read is not new.

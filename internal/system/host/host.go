@@ -36,6 +36,7 @@ type Facts struct {
 	Busiest         string `json:"busiest,omitempty"`         // address with the most connections, if they are running out
 	BusiestHolds    int64  `json:"busiest_holds,omitempty"`
 	Exposed         bool   `json:"exposed,omitempty"`          // it listens for clients on more than loopback addresses
+	Anonymous       bool   `json:"anonymous,omitempty"`        // at such an address, it accepts clients without a certificate
 	OwnCA           bool   `json:"own_ca,omitempty"`           // the cluster issues the certificates of its members
 	CertificateFile string `json:"certificate_file,omitempty"` // contains the certificate that expires first
 	CertificateIsCA bool   `json:"certificate_is_ca,omitempty"`

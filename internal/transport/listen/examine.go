@@ -31,7 +31,7 @@ func (c *Credentials) CheckForPeers(hosts []string) error {
 	if err := checkLeaf(m.cert, c.rules.CertFile, x509.ExtKeyUsageServerAuth); err != nil {
 		return err
 	}
-	if c.requiresCertificate() {
+	if c.RequiresCertificate() {
 		file := cmp.Or(c.rules.ClientCertFile, c.rules.CertFile)
 		if err := checkLeaf(m.client, file, x509.ExtKeyUsageClientAuth); err != nil {
 			return err

@@ -229,7 +229,7 @@ func (c *Credentials) serverConfig(m *material) *tls.Config {
 		CipherSuites: c.suites,
 		ClientCAs:    m.trusted,
 	}
-	if c.requiresCertificate() {
+	if c.RequiresCertificate() {
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 	} else if c.rules.OptionalCert {
 		config.ClientAuth = tls.VerifyClientCertIfGiven
@@ -237,8 +237,8 @@ func (c *Credentials) serverConfig(m *material) *tls.Config {
 	return config
 }
 
-// requiresCertificate reports whether clients need a certificate. Lists of allowed names imply it.
-func (c *Credentials) requiresCertificate() bool {
+// RequiresCertificate reports whether clients need a certificate. Lists of allowed names imply it.
+func (c *Credentials) RequiresCertificate() bool {
 	r := c.rules
 	restrictsNames := len(r.AllowedCNs) > 0 || len(r.AllowedHostnames) > 0
 	impliedByCA := r.TrustedCAFile != "" && !r.OptionalCert
@@ -249,7 +249,7 @@ func (c *Credentials) requiresCertificate() bool {
 // this client. The rules are in VerifyConnection, which also runs when a session is resumed.
 func (c *Credentials) configFor(hello *tls.ClientHelloInfo) *tls.Config {
 	m := c.now()
-	if !c.requiresCertificate() && !c.rules.OptionalCert {
+	if !c.RequiresCertificate() && !c.rules.OptionalCert {
 		return m.server
 	}
 	config := m.server.Clone()
@@ -265,7 +265,7 @@ var errNotAllowed = errors.New("client certificate authentication failed")
 // in the one of the resumed session.
 func (c *Credentials) admit(ctx context.Context, m *material, s tls.ConnectionState, remote net.Addr) error {
 	if len(s.PeerCertificates) == 0 {
-		if !c.requiresCertificate() {
+		if !c.RequiresCertificate() {
 			return nil
 		}
 		return errors.New("tls: client didn't provide a certificate")

@@ -1,5 +1,5 @@
 // Package access implements the commands that grant access from a member's data directory: join-token, cert and
-// reset-root-password, and the login without a quorum.
+// reset-root-password, and the logins with a certificate of its CA.
 package access
 
 import (

@@ -3,7 +3,6 @@ package access
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"net"
 	"net/url"
 	"path/filepath"
@@ -65,14 +64,11 @@ func certifyAt(
 	ctx context.Context, user string, all []*certificate.Authority, urls func(*certificate.Authority) []string,
 ) *cli.CertificateLogin {
 	for _, a := range all {
-		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(a.Certificate())
 		for _, endpoint := range urls(a) {
-			if !lacksQuorum(ctx, []string{endpoint}, &tls.Config{RootCAs: roots}) {
+			if !lacksQuorum(ctx, []string{endpoint}, &tls.Config{RootCAs: rootsOf(a)}) {
 				continue
 			}
-			if own, err := issueClient(a, user); err == nil {
-				config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}
+			if config := tlsFor(a, user); config != nil {
 				return &cli.CertificateLogin{Endpoint: endpoint, TLS: config}
 			}
 		}
@@ -122,15 +118,6 @@ func readableCAs(endpoints []string) (all []*certificate.Authority) {
 		}
 	}
 	return all
-}
-
-// issueClient returns a short-lived certificate, whose key stays in memory.
-func issueClient(a *certificate.Authority, user string) (tls.Certificate, error) {
-	cert, key, err := a.IssueClient(user, time.Now(), time.Hour)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	return tls.X509KeyPair(cert, key)
 }
 
 // lacksQuorum reports whether an endpoint responds over TLS, and none has a quorum. Without TLS, a certificate does

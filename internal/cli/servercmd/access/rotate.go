@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/servercmd/local"
 	"github.com/kvorum/kvorum/internal/server/bootstrap"
 	"github.com/kvorum/kvorum/internal/system/certificate"
@@ -61,8 +62,13 @@ to the new CA when their copies of the file change.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()
 			r.out, r.secret = c.OutOrStdout(), func(text string) string { return cli.Secret(c, text) }
+			if len(r.join) > 0 {
+				r.token = local.TakeJoinToken(r.token)
+			}
 			var err error
 			switch {
+			case (len(r.join) > 0) != (r.token != ""):
+				err = exit.BadArgsf("--join and a token, in KVORUM_JOIN_TOKEN or --join-token, are required together")
 			case r.force && !r.finish:
 				err = errors.New("--force requires --finish")
 			case r.file != "":
@@ -84,12 +90,11 @@ to the new CA when their copies of the file change.`,
 	r.member.Add(c)
 	f := c.Flags()
 	f.StringSliceVar(&r.join, "join", nil, "peer address of a member that has the new CA")
-	f.StringVar(&r.token, "join-token", "", "token of the new CA, as this command prints it on that member")
+	f.StringVar(&r.token, "join-token", "", "token of the new CA, as this command prints it on that member (default: $KVORUM_JOIN_TOKEN)")
 	f.StringVar(&r.file, "authority-file", "", "replace the CA in this file instead of a member's CA")
 	f.BoolVar(&r.finish, "finish", false, "make all members stop trusting the former CA")
 	f.BoolVar(&r.force, "force", false, "finish even if clients are connected with certificates of the former CA")
-	c.MarkFlagsRequiredTogether("join", "join-token")
-	c.MarkFlagsMutuallyExclusive("join-token", "authority-file", "finish")
+	c.MarkFlagsMutuallyExclusive("join", "authority-file", "finish")
 	return c
 }
 
@@ -156,8 +161,8 @@ func (r *rotation) begin(ctx context.Context) error {
 	fmt.Fprint(r.out, "This member has the new CA, and also trusts the former one.\n\n")
 	if left := names(s, func(m bootstrap.Surveyed) bool { return !a.Signed(m.Certificate) }); len(left) > 0 {
 		r.result.Pending = left
-		r.result.Command = fmt.Sprintf("kvorum cert rotate --join %s --join-token %s",
-			hosts(own.PeerURLs), a.NewJoinToken(time.Now().Add(time.Hour)))
+		j := local.Join{Address: hosts(own.PeerURLs), Token: a.NewJoinToken(time.Now().Add(time.Hour)).String()}
+		r.result.Command = j.CommandOf("kvorum cert rotate")
 		fmt.Fprintf(r.out, "Within an hour, run this on the machines of %s, with the --name or --data-dir of the "+
 			"server\nif there are several:\n\n  %s\n\n", strings.Join(left, ", "), r.secret(r.result.Command))
 	}

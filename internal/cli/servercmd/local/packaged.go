@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"slices"
@@ -107,7 +108,22 @@ type Join struct {
 	Settings       []config.EqualSetting
 }
 
-// Command returns the command that starts the member. Scripts expect the token at its end.
+// joinTokenVariable passes a token to a printed command. Unlike an argument, other users cannot read it in the list of processes.
+const joinTokenVariable = "KVORUM_JOIN_TOKEN"
+
+// TakeJoinToken returns the value of the flag --join-token, or else that of its variable. It removes the variable, which
+// ServerSettings would take for a setting of the server.
+func TakeJoinToken(flag string) string {
+	defer os.Unsetenv(joinTokenVariable)
+	return cmp.Or(flag, os.Getenv(joinTokenVariable))
+}
+
+// CommandOf returns a command line that runs a command with the address and the token.
+func (j Join) CommandOf(command string) string {
+	return joinTokenVariable + "=" + j.Token + " " + command + " --join " + j.Address
+}
+
+// Command returns the command that starts the member.
 func (j Join) Command() string {
 	words := []string{`kvorum server --name "$(hostname)"`}
 	if j.Replica {
@@ -116,7 +132,7 @@ func (j Join) Command() string {
 	for _, s := range config.ChangedEqualSettings(j.Settings) {
 		words = append(words, s.Flag())
 	}
-	return strings.Join(append(words, "--join", j.Address, "--join-token", j.Token), " ")
+	return j.CommandOf(strings.Join(words, " "))
 }
 
 // PackagedCommand is Command for a machine with the packages.
@@ -134,9 +150,7 @@ func (j Join) PackagedCommand() string {
 }
 
 // RejoinCommand returns the command for a member that has lost its data, but has its settings.
-func (j Join) RejoinCommand() string {
-	return "kvorum rejoin --join " + j.Address + " --join-token " + j.Token
-}
+func (j Join) RejoinCommand() string { return j.CommandOf("kvorum rejoin") }
 
 // StartCommand returns how to start the server after its data were restored. flag is the --data-dir of that command.
 func StartCommand(flag, dataDir string) string {

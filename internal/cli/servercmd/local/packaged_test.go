@@ -54,14 +54,15 @@ func TestFollowVariables_PredictsTheNextStart(t *testing.T) {
 	}
 }
 
-func TestJoin_CarriesTheSettingsWhereScriptsDoNotLook(t *testing.T) {
+func TestJoin_CarriesTheSettingsAndKeepsTheTokenOutOfArguments(t *testing.T) {
 	j := Join{Address: "10.0.0.1:2380", Token: "T"}
 	j.Settings, _ = config.SelectEqualSettings(map[string]any{
 		"quota-backend-bytes": float64(8 << 30), "backup-to": "s3://b?a=1&b=2", "auto-compaction-retention": "0",
 	})
 	for got, want := range map[string]string{
-		j.Command(): `kvorum server --name "$(hostname)" --quota-backend-bytes=8589934592 '--backup-to=s3://b?a=1&b=2' ` +
-			`--join 10.0.0.1:2380 --join-token T`,
+		j.Command(): `KVORUM_JOIN_TOKEN=T kvorum server --name "$(hostname)" --quota-backend-bytes=8589934592 '--backup-to=s3://b?a=1&b=2' ` +
+			`--join 10.0.0.1:2380`,
+		j.RejoinCommand(): "KVORUM_JOIN_TOKEN=T kvorum rejoin --join 10.0.0.1:2380",
 		j.PackagedCommand(): `printf '%s\n' "ETCD_NAME=$(hostname)" "KVORUM_JOIN=10.0.0.1:2380" "KVORUM_JOIN_TOKEN=T" ` +
 			`'ETCD_QUOTA_BACKEND_BYTES="8589934592"' 'ETCD_AUTO_COMPACTION_RETENTION="0"' 'KVORUM_BACKUP_TO="s3://b?a=1&b=2"' ` +
 			`>>/etc/etcd/etcd.conf && systemctl enable kvorum && systemctl restart kvorum`,

@@ -37,10 +37,11 @@ To turn a member into a read replica or back, add or remove --replica before tha
 If the certificates in the data directory are lost too, run "kvorum join-token --rejoin" on
 another member. It prints this command with a token.`,
 		Example: "kvorum rejoin --join 10.0.0.2:2380,10.0.0.3:2380\n" +
-			"kvorum rejoin --name m1 --join 10.0.0.2:2380 --join-token TOKEN",
+			"KVORUM_JOIN_TOKEN=TOKEN kvorum rejoin --name m1 --join 10.0.0.2:2380",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()
+			token = local.TakeJoinToken(token)
 			if err := checkJoin(join, token); err != nil {
 				return err
 			}
@@ -70,7 +71,7 @@ another member. It prints this command with a token.`,
 	member.Add(c)
 	c.Flags().StringSliceVar(&join, "join", nil, "peer addresses of running members, as HOST:PORT or URLs")
 	c.Flags().StringVar(&token, "join-token", "", "token from 'kvorum join-token --rejoin', if the certificates of "+
-		"this member are lost")
+		"this member are lost (default: $KVORUM_JOIN_TOKEN)")
 	return c
 }
 

@@ -36,7 +36,7 @@ func ServerCommand(*cli.App) *cobra.Command {
 		Short: "Run a member of a cluster, by default a single-member cluster",
 		Example: `
 kvorum server
-kvorum server --name m1 --host 10.0.0.1
+kvorum server --name m1 --host 10.0.0.1    # with TLS and authentication
 kvorum join-token          # prints the command for the next machine`,
 		SuggestFor:         []string{"start", "run", "serve"},
 		Annotations:        map[string]string{TakesSettings: ""},

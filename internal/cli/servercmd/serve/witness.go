@@ -25,7 +25,7 @@ less than 70 MB of memory, and 300 MB on disk.
 It joins a running cluster, like any member: "kvorum join-token" prints the token. It
 takes the flags and variables of "kvorum server" that apply to a member without
 clients; --name is "witness" by default.`,
-		Example:            `kvorum witness --join 10.0.0.1:2380 --join-token TOKEN`,
+		Example:            `KVORUM_JOIN_TOKEN=TOKEN kvorum witness --join 10.0.0.1:2380`,
 		DisableFlagParsing: true,
 		ValidArgsFunction:  CompleteServerFlags,
 		Run: func(cmd *cobra.Command, args []string) {

@@ -18,7 +18,7 @@ finish replica
 
 section CA
 place secure
-launch secure kvorum server --name secure --data-dir "$PRIVATE/secure" --host "$NETWORK.1" \
+KVORUM_OPEN_ACCESS=true launch secure kvorum server --name secure --data-dir "$PRIVATE/secure" --host "$NETWORK.1" \
 	--listen-client-urls "http://${client[secure]}" --advertise-client-urls "http://${client[secure]}"
 ready secure
 exits 'kvorum cert rotate --data-dir $PRIVATE/secure'

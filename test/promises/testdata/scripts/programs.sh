@@ -42,7 +42,7 @@ finish dev
 exits ': kvorum dev after SIGTERM; exit $ended'
 
 section "join token"
-launch secure kvorum server --name secure --data-dir "$PRIVATE/secure" --host "$NETWORK.1" \
+KVORUM_OPEN_ACCESS=true launch secure kvorum server --name secure --data-dir "$PRIVATE/secure" --host "$NETWORK.1" \
 	--listen-client-urls "http://${client[proxy]}" --advertise-client-urls "http://${client[proxy]}"
 client[secure]=${client[proxy]}
 ready secure
