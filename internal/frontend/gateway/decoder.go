@@ -14,6 +14,9 @@ import (
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	values := json.NewDecoder(r)
 	return runtime.DecoderFunc(func(v any) error {
+		if body, isStream := r.(*streamBody); isStream {
+			body.left = body.bytesMax
+		}
 		var text json.RawMessage
 		if err := values.Decode(&text); err != nil {
 			return err

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
@@ -47,7 +46,7 @@ func ConsoleReads(path string) bool {
 }
 
 // New returns the handler for Paths. It reads at most bodyBytesMax of a request, or of each
-// message of a WebSocket. admit may be nil.
+// message of a stream or a WebSocket. admit may be nil.
 func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.Handler, error) {
 	conn = admitted{conn, admit}
 	mux := runtime.NewServeMux(
@@ -56,6 +55,7 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		}}),
 		runtime.WithErrorHandler(refuse),
+		runtime.WithStreamErrorHandler(statusOf),
 		runtime.WithMetadata(certificate),
 		runtime.WithMetadata(idempotencyKey),
 		runtime.WithMetadata(noHandBack),
@@ -91,6 +91,10 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 		}
 		if upgrades(r) {
 			serveSocket(w, r, bodyBytesMax, services)
+			return
+		}
+		if streamsRequests(r.URL.Path) {
+			serveStream(w, r, bodyBytesMax, services)
 			return
 		}
 		r.Body = limited{http.MaxBytesReader(w, r.Body, bodyBytesMax)}
@@ -173,7 +177,7 @@ func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w htt
 	if direct, ok := errors.AsType[*runtime.HTTPStatusError](err); ok {
 		code, err = direct.HTTPStatus, direct.Err
 	}
-	s := status.Convert(err)
+	s := statusOf(ctx, err)
 	if code == 0 {
 		code = runtime.HTTPStatusFromCode(s.Code())
 	}
