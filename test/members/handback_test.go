@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -83,8 +84,8 @@ func TestCutOffMember_FailsRenewalsEarlyOnlyForClientsThatMoveOn(t *testing.T) {
 		u := follower.User()
 
 		// Each stream is open before the cut, so it is not handed back.
-		onStream := func(ctx context.Context, headers ...string) func() {
-			stream, err := pb.NewLeaseClient(u.Conn()).LeaseKeepAlive(metadata.AppendToOutgoingContext(ctx, headers...))
+		over := func(ctx context.Context, conn *grpc.ClientConn, headers ...string) func() {
+			stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(metadata.AppendToOutgoingContext(ctx, headers...))
 			must(t, err)
 			renew := func() error {
 				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease.ID)}) // Recv returns the cause of an error
@@ -97,6 +98,7 @@ func TestCutOffMember_FailsRenewalsEarlyOnlyForClientsThatMoveOn(t *testing.T) {
 				}
 			}
 		}
+		onStream := func(ctx context.Context, headers ...string) func() { return over(ctx, u.Conn(), headers...) }
 		byGateway := func(u cluster.User) func() {
 			return func() {
 				r := u.Send("POST /v3/lease/keepalive", fmt.Sprintf(`{"ID": "%d"}`, lease.ID))
@@ -114,6 +116,7 @@ func TestCutOffMember_FailsRenewalsEarlyOnlyForClientsThatMoveOn(t *testing.T) {
 			{"etcd's Go client", true, onStream(ctx, "client-api-version", "3.7")},
 			{"etcd's Go client, requiring a leader", true, onStream(clientv3.WithRequireLeader(ctx), "client-api-version", "3.7")},
 			{"the proxy", true, onStream(ctx, extension.FailoverHeader, "true")},
+			{"Node's etcd3", true, over(ctx, u.Conn(grpc.WithUserAgent("grpc-node-js/1.14.0")))},
 			{"another gRPC library", false, onStream(ctx)},
 			{"the gateway", false, byGateway(u)},
 			{"the gateway, with a version", false, byGateway(u.With("Grpc-Metadata-Client-Api-Version", "3.7"))},

@@ -116,14 +116,14 @@ func (u User) Etcd() *clientv3.Client {
 }
 
 // Conn returns a new gRPC connection, which neither logs in nor retries. A call waits until it is connected.
-func (u User) Conn() *grpc.ClientConn {
+func (u User) Conn(options ...grpc.DialOption) *grpc.ClientConn {
 	u.t.Helper()
 	security := insecure.NewCredentials()
 	if u.c.CA != nil {
 		security = credentials.NewTLS(u.c.TLS())
 	}
-	conn, err := grpc.NewClient("passthrough:///"+u.Addr(), u.dialer(), grpc.WithTransportCredentials(security), harness.Redial,
-		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(64<<20)))
+	conn, err := grpc.NewClient("passthrough:///"+u.Addr(), append(options, u.dialer(), grpc.WithTransportCredentials(security),
+		harness.Redial, grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(64<<20)))...)
 	Must(u.t, err)
 	u.t.Cleanup(func() { conn.Close() })
 	return conn

@@ -96,14 +96,15 @@ func retries(ctx context.Context) bool {
 }
 
 // MovesOn reports whether the client of a renewal is known to turn to another member after an early error. That holds for etcd's
-// Go client, for kvorum's clients and proxy, and for /api/v1. Others may take the error as final, although they would leave a
-// silent member. The JSON gateway sends extension.HandBackHeader for them.
+// Go client, for Node's etcd3, for kvorum's clients and proxy, and for /api/v1. Others may take the error as final, although they
+// would leave a silent member. The JSON gateway sends extension.HandBackHeader for them.
 func MovesOn(ctx context.Context) bool {
 	if rpc.FromPipe(ctx) {
 		return rpc.LastHeader(ctx, extension.HandBackHeader) != "false"
 	}
 	_, hasPool := rpc.Header(ctx, extension.FailoverHeader)
-	return hasPool || retries(ctx)
+	agent, _ := rpc.Header(ctx, "user-agent")
+	return hasPool || retries(ctx) || strings.Contains(agent, "grpc-node-js/")
 }
 
 // mayHandBack reports whether the client of a call would repeat it, and another member might serve it. A call that
