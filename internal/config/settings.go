@@ -274,7 +274,7 @@ func settings(s *Server) []group {
 			{name: "cors", value: list(&s.CORS),
 				help: "Origins of web pages that may use the HTTP APIs, such as https://HOST:PORT; * for all. Requests from other pages are rejected."},
 			{name: "host-whitelist", value: list(&s.HostWhitelist),
-				help: "Host names that HTTP requests without TLS may be addressed to, besides IP addresses, names without a dot and those of the advertised URLs; * for all. When not set, only browsers' requests on loopback addresses are checked. The names are also in the certificates that the cluster issues."},
+				help: "Host names that HTTP requests without TLS may be addressed to, besides IP addresses, names without a dot and those of the advertised URLs; * for all. When not set, only browsers' requests are checked. The names are also in the certificates that the cluster issues."},
 			{name: "tls-min-version", def: "TLS1.2", value: tlsVersion(&s.TLSMin),
 				help: "Minimum TLS version: TLS1.2 or TLS1.3."},
 			{name: "tls-max-version", value: tlsVersion(&s.TLSMax),

@@ -76,7 +76,7 @@ func TestWebPagesAreRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			allowed, want := resp.Header.Get("Access-Control-Allow-Origin"), page.want
-			if path := r.URL.Path; path == "/health" || path == "/version" || path == "/metrics" {
+			if path := r.URL.Path; path == "/health" || path == "/version" || (path == "/metrics" && page.host == "") {
 				want = http.StatusOK
 			}
 			resp.Body.Close()

@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/transport/listen"
 )
 
 // httpForwarder forwards HTTP requests other than gRPC.
@@ -61,8 +62,7 @@ func (u *Upstream) HTTP() http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme = "http"
-			r.Out.Header.Del("Origin")
-			r.Out.Header.Del("Sec-Fetch-Site")
+			listen.HideBrowser(r.Out.Header)
 			r.Out.Header.Del(requestid.Header) // these routes ignore it, but http.Transport would repeat the request
 			r.SetXForwarded()
 		},

@@ -28,25 +28,30 @@ type Access struct {
 
 	// Hosts are names to which requests in clear text may be addressed, besides IP
 	// addresses, names without a dot, and Names; "*": all. If there are none, only
-	// requests of browsers to loopback addresses are checked.
+	// requests of browsers are checked.
 	Hosts []string
 	Names []string // this server's own host names
 
 	// Own are path prefixes that only the server's own pages may use, whatever Origins says.
-	// There, the host is checked on all addresses.
 	Own []string
 }
 
-// monitoring lists the paths, including their subpaths, that are exempt from the host and origin checks, because load
-// balancers and monitors may use any host name. These paths change nothing and reveal no keys.
-var monitoring = []string{"/health", "/livez", "/readyz", "/version", "/metrics"}
+// probes lists the paths, including their subpaths, that are exempt from the host and origin checks, because load
+// balancers and monitors may use any host name, and some pose as browsers. These paths change nothing and reveal no data.
+var probes = []string{"/health", "/livez", "/readyz", "/version"}
+
+// metricsPath is exempt likewise, except that a page must not read it through a host name of its own.
+const metricsPath = "/metrics"
 
 // fromBrowser reports whether a browser may have sent r. After DNS rebinding, a page's GET requests have neither Origin
 // nor Sec-Fetch-Site, because they are same-origin and without TLS. But a page cannot omit Accept-Language, and most
 // browsers do not let it change User-Agent.
 //
 // Node's fetch sends "Accept-Language: *", as a page may. But it also sends Sec-Fetch-Mode, which a page cannot set, and which a
-// browser sends only together with Sec-Fetch-Site.
+// browser sends only together with Sec-Fetch-Site. To a host name without TLS, Node 26 omits that header. A page can then send
+// exactly the same request, so it counts as that of a browser.
+//
+// Package web passes on every request that has one of these headers.
 func fromBrowser(r *http.Request) bool {
 	isNode := r.Header.Get("Accept-Language") == "*" && r.Header.Get("Sec-Fetch-Mode") != ""
 	if _, sent := r.Header["Accept-Language"]; sent && !isNode {
@@ -60,24 +65,34 @@ func fromBrowser(r *http.Request) bool {
 	return strings.HasPrefix(r.UserAgent(), "Mozilla/")
 }
 
+// HideBrowser removes the headers by which a server recognizes a browser, from a request that a proxy has checked and
+// forwards under another host name.
+func HideBrowser(h http.Header) {
+	for _, name := range []string{"Accept-Language", "Origin", "Sec-Fetch-Site", "Referer"} {
+		h.Del(name)
+	}
+	if strings.HasPrefix(h.Get("User-Agent"), "Mozilla/") {
+		h.Del("User-Agent")
+	}
+}
+
 // guard returns a handler that passes requests to next if a allows them.
 func (a Access) guard(next http.Handler, refused *metric.Counter) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		a, own := a, slices.ContainsFunc(a.Own, func(path string) bool { return strings.HasPrefix(r.URL.Path, path) })
 		if own {
 			a.Origins = nil
 		}
-		open := slices.ContainsFunc(monitoring, func(path string) bool { return r.URL.Path == path || strings.HasPrefix(r.URL.Path, path+"/") })
-		unknownPlainHost := own && r.TLS == nil && !a.knows(r.Host)
-		rebound := !a.allowsHost(r.TLS != nil, local, r.Host) || unknownPlainHost
-		if rebound && !open && (len(a.Hosts) > 0 || fromBrowser(r)) {
+		isProbe := slices.ContainsFunc(probes, func(path string) bool { return r.URL.Path == path || strings.HasPrefix(r.URL.Path, path+"/") })
+		open := isProbe || r.URL.Path == metricsPath
+		origin, ok := a.allowsPage(r)
+		// A page of a listed origin may use the API under any name.
+		if r.TLS == nil && !a.knows(r.Host) && ((len(a.Hosts) > 0 && !open) || (fromBrowser(r) && !isProbe && origin == "")) {
 			refused.Inc()
 			http.Error(w, fmt.Sprintf("A web page could have bound the host name %q to this address.\n"+
 				"Use an IP address or TLS, or add the name to --host-whitelist.", r.Host), http.StatusMisdirectedRequest)
 			return
 		}
-		origin, ok := a.allowsPage(r)
 		if !ok && !open {
 			refused.Inc()
 			http.Error(w, a.explainOrigin(r, own), http.StatusForbidden)
@@ -118,20 +133,11 @@ func (a Access) explainOrigin(r *http.Request, own bool) string {
 	return text
 }
 
-// AllowsHost reports whether browsers, too, may address requests on conn to host, which may
-// include a port.
+// AllowsHost reports whether programs may address requests on conn to host, which may include a port. Under TLS, the
+// certificate has proven the name.
 func (a Access) AllowsHost(conn net.Conn, host string) bool {
 	_, secure := ConnectionState(conn)
-	return a.allowsHost(secure, conn.LocalAddr(), host)
-}
-
-// allowsHost reports whether a request may be addressed to host. Under TLS, the certificate has proven the name.
-func (a Access) allowsHost(secure bool, local net.Addr, host string) bool {
-	if secure || a.knows(host) {
-		return true
-	}
-	tcp, isTCP := local.(*net.TCPAddr)
-	return len(a.Hosts) == 0 && !(isTCP && tcp.IP.IsLoopback())
+	return secure || len(a.Hosts) == 0 || a.knows(host)
 }
 
 // knows reports whether host is safe from DNS rebinding: an IP address, a name under .localhost, a configured name, or

@@ -66,8 +66,12 @@ func TestAccess(t *testing.T) {
 		{name: "a path that begins like it", host: "page.example", method: "GET", path: "/healthy", header: browser, want: misdirected},
 		{name: "metrics for another site, which cannot read them", host: "localhost", method: "GET", path: "/metrics", header: header{"Origin": "https://page.example"}, want: ok},
 		{name: "metrics for a page that may use the API", access: friend, host: "localhost", method: "GET", path: "/metrics", header: header{"Origin": "https://friend.example"}, want: ok, allowed: "https://friend.example"},
-		{name: "a name bound to another address", local: "10.0.0.1", host: "page.example:2379", want: ok},
-		{name: "a page of that name", local: "10.0.0.1", host: "page.example:2379", header: header{"Origin": "http://page.example:2379"}, want: forbidden},
+		{name: "a program, by any name of another address", local: "10.0.0.1", host: "page.example:2379", want: ok},
+		{name: "a name bound to another address", local: "10.0.0.1", host: "page.example:2379", method: "GET", header: browser, want: misdirected},
+		{name: "metrics by such a name", local: "10.0.0.1", host: "page.example", method: "GET", path: "/metrics", header: browser, want: misdirected},
+		{name: "metrics for a program, by a name that is not listed", access: kv, host: "other.example", method: "GET", path: "/metrics", want: ok},
+		{name: "an allowed page, by any name", access: friend, host: "store.example", header: header{"Origin": "https://friend.example"}, want: ok, allowed: "https://friend.example"},
+		{name: "a page of that name", local: "10.0.0.1", host: "page.example:2379", header: header{"Origin": "http://page.example:2379"}, want: misdirected},
 		{name: "a name that is listed", access: kv, host: "kv.example:2379", want: ok},
 		{name: "a name that is not", access: kv, local: "10.0.0.1", host: "page.example:2379", want: misdirected},
 		{name: "an address beside the list", access: kv, host: "127.0.0.1:2379", want: ok},
@@ -107,7 +111,7 @@ func TestAccess(t *testing.T) {
 			}
 		})
 	}
-	if !(Access{}).AllowsHost(tls.Server(localConn{local: &net.TCPAddr{IP: net.ParseIP("127.0.0.1")}}, new(tls.Config)), "kv.example") {
+	if !(Access{Hosts: []string{"other.example"}}).AllowsHost(tls.Server(localConn{local: &net.TCPAddr{IP: net.ParseIP("127.0.0.1")}}, new(tls.Config)), "kv.example") {
 		t.Error("a name is refused that a certificate has proven")
 	}
 }

@@ -95,8 +95,12 @@ func parse(b []byte, r *Request, takes func(path string) bool) (v verdict, size 
 				return unsupported, 0
 			}
 		case "transfer-encoding", "expect", "upgrade", "trailer", "te", "http2-settings", "authorization",
-			"origin", "sec-fetch-site": // for net/http, which checks web pages
+			"origin", "sec-fetch-site", "accept-language", "referer": // for net/http, which checks web pages
 			return unsupported, 0
+		case "user-agent":
+			if bytes.HasPrefix(value, []byte("Mozilla/")) {
+				return unsupported, 0
+			}
 		case extension.ClusterHeader: // the request may be meant for another cluster
 			return unsupported, 0
 		}

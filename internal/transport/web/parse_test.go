@@ -91,6 +91,9 @@ var requests = []struct {
 	{"GET /v2/keys/a HTTP/1.1\r\nHost: h\r\nAuthorization: Basic x\r\n\r\n", unsupported},
 	{"GET /v2/keys/a HTTP/1.1\r\nHost: h\r\nOrigin: http://x\r\n\r\n", unsupported},
 	{"GET /v2/keys/a HTTP/1.1\r\nHost: h\r\nSec-Fetch-Site: cross-site\r\n\r\n", unsupported},
+	{"GET /v2/keys/a HTTP/1.1\r\nHost: h\r\nAccept-Language:\r\n\r\n", unsupported},
+	{"GET /v2/keys/a HTTP/1.1\r\nHost: h\r\nReferer: http://h/\r\n\r\n", unsupported},
+	{"GET /v2/keys/a HTTP/1.1\r\nHost: h\r\nUser-Agent: Mozilla/5.0\r\n\r\n", unsupported},
 	{"GET /v3/keys HTTP/1.1\r\nHost: h\r\n\r\n", unsupported},
 }
 
