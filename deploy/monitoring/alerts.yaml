@@ -230,8 +230,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The client certificate of {{ $labels.user }} expires in {{ $value | humanizeDuration }}
-          description: The client cannot reconnect after that. "kvorum cert list" shows its address.
+          summary: The client certificate of {{ or $labels.user "a user" }} expires in {{ $value | humanizeDuration }}
+          description: The client cannot reconnect after that. "kvorum cert list" shows its user and address.
           findings: client-certificate-expires client-certificate-expired
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#certificates-and-backups
 

@@ -263,3 +263,18 @@ tests:
       - expr: 'ALERTS{alertstate="firing"}'
         eval_time: 15m
         exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumMemberAtRisk", instance="m1", severity="warning"}', value: 1}]
+
+  - name: a client certificate expires, and the metric does not name its user
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_client_certificate_expiry_timestamp_seconds{job="kvorum", instance="m1"}', values: "87000x15"}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: KvorumClientCertificateExpires
+        exp_alerts:
+          - exp_labels: {job: kvorum, severity: warning}
+            exp_annotations:
+              summary: The client certificate of a user expires in 1d 0h 0m 0s
+              description: The client cannot reconnect after that. "kvorum cert list" shows its user and address.
+              findings: client-certificate-expires client-certificate-expired
+              runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#certificates-and-backups

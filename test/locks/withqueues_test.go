@@ -53,6 +53,26 @@ func TestUsers_ThroughProxy(t *testing.T) {
 	ann.Start("queues show mine").Ends(0, `\nmine +0 `)
 }
 
+func TestMetrics_NameLocksOnlyForMonitoringRoles(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Secure: true, Grants: []string{"readwrite --lock invoice"}})
+	app := c.User()
+	proxy := app.ViaProxy("", "--services-user=root:"+cluster.Password)
+	app.Want("POST locks/invoice?ttl=600", "", 200, "")
+	for _, u := range []cluster.User{app, proxy} {
+		wait.For(t, "the name of the lock", func() bool {
+			return strings.Contains(u.As("root").Want("GET /metrics", "", 200, "").Body, `kvorum_lock_waiters{lock="invoice"} 0`)
+		})
+		wrongPassword := u.As("").With("Authorization", "Basic cm9vdDp4")
+		for _, other := range []cluster.User{u.As(""), u, wrongPassword} {
+			if text := other.Want("GET /metrics", "", 200, "\nkvorum_lock_holders 1\n").Body; strings.Contains(text, "invoice") {
+				t.Errorf("user %q at %s sees the name", other.Name, other.Addr())
+			}
+		}
+	}
+}
+
 func TestMetrics_ShowLocksAndQueues(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

@@ -30,6 +30,7 @@ import (
 	"github.com/kvorum/kvorum/internal/frontend/modules"
 	"github.com/kvorum/kvorum/internal/frontend/router"
 	"github.com/kvorum/kvorum/internal/monitoring/audit"
+	"github.com/kvorum/kvorum/internal/monitoring/export"
 	"github.com/kvorum/kvorum/internal/monitoring/latency"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/monitoring/tracing"
@@ -335,7 +336,8 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	a.inside.conn.Store(&unlimited)
 	conn = a.gate.Memory.TextLimit().Conn(conn)
 	mux := http.NewServeMux()
-	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.gate.Requests().EnablePprof}, a.gate.Probes(), a.metrics, a.options.Metrics)
+	metrics := export.RestrictNames(a.metrics, a.maySeeNames)
+	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.gate.Requests().EnablePprof}, a.gate.Probes(), metrics, a.options.Metrics)
 	session := func(next http.Handler) http.Handler { return next }
 	if !a.options.NoConsole {
 		routes := a.routes(conn)

@@ -51,7 +51,7 @@ func Metrics(r *metric.Registry, id Identity) http.Handler {
 	r.CounterFunc("kvorum_log_dropped_lines_total", "Log lines dropped because an output was blocked or failed.",
 		func() float64 { return float64(logging.DroppedLines()) })
 	to := export.NewExposition(r)
-	return promhttp.InstrumentMetricHandler(to, promhttp.HandlerFor(to, promhttp.HandlerOpts{}))
+	return promhttp.InstrumentMetricHandler(to, export.Handler(to))
 }
 
 func registerIdentity(r *metric.Registry, id Identity) {
