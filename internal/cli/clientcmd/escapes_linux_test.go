@@ -33,7 +33,8 @@ func TestOutput_EscapesControlCharactersOnlyOnATerminal(t *testing.T) {
 		"user get TEXT --detail", "queues cat q 1", "ls /missing-TEXT",
 	} {
 		var piped strings.Builder
-		if run(line, &piped); !strings.Contains(piped.String(), text) {
+		run(line, &piped)
+		if !strings.Contains(piped.String(), text) {
 			t.Errorf("%s writes to a pipe: %q", line, &piped)
 		}
 		run(line, program)
@@ -41,7 +42,8 @@ func TestOutput_EscapesControlCharactersOnlyOnATerminal(t *testing.T) {
 		var shown string
 		for !strings.HasSuffix(shown, "~END") {
 			more, err := screen.ReadString('D')
-			if shown += more; err != nil {
+			shown += more
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

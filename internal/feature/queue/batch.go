@@ -61,7 +61,8 @@ func invalidElement(index int, job *queuepb.Job, err error) error {
 		return err
 	}
 	named := kvstore.Errorf(http.StatusBadRequest, "jobs[%d] is invalid: %v", index, err)
-	if named.Field = "jobs"; len(job.Body) > JobBytesMax {
+	named.Field = "jobs"
+	if len(job.Body) > JobBytesMax {
 		named.Status = http.StatusRequestEntityTooLarge
 	}
 	return named

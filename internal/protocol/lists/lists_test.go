@@ -31,7 +31,8 @@ func FuzzFitJSON(f *testing.F) {
 	f.Add(`"text"`)
 	f.Fuzz(func(t *testing.T, text string) {
 		var value any
-		if FitJSON([]byte(text), 0); json.Unmarshal([]byte(text), &value) != nil {
+		FitJSON([]byte(text), 0) // must not panic
+		if json.Unmarshal([]byte(text), &value) != nil {
 			return
 		}
 		n := arrayElements(value)
@@ -73,7 +74,8 @@ func FuzzFitProto(f *testing.F) {
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		for _, request := range requests {
 			m := request.ProtoReflect().New()
-			if FitProto(encoded, m.Descriptor(), 0); (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(encoded, m.Interface()) != nil {
+			FitProto(encoded, m.Descriptor(), 0) // must not panic
+			if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(encoded, m.Interface()) != nil {
 				continue
 			}
 			n := listElements(m)
