@@ -97,13 +97,14 @@ paths:
       tags: [keys]
       summary: List deleted keys
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
         - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -117,7 +118,7 @@ paths:
       tags: [keys]
       summary: List the keys that differ between two revisions
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: from, in: query, required: true, schema: {type: integer, format: int64}, description: Older revision.}
@@ -125,6 +126,7 @@ paths:
         - {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: full, in: query, schema: {type: boolean}, description: Do not truncate values at 64 KiB.}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -305,12 +307,13 @@ paths:
       tags: [keys]
       summary: List the versions of a key
       x-permission: [read KEY]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key.}
         - {name: before, in: query, schema: {type: integer, format: int64}, description: Only versions before this revision.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: full, in: query, schema: {type: boolean}, description: Do not truncate values at 64 KiB.}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -324,7 +327,7 @@ paths:
       tags: [keys]
       summary: List all keys below a prefix
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
@@ -333,6 +336,7 @@ paths:
         - {name: preview, in: query, schema: {type: integer, format: int64}, description: 'Bytes of each value, at most 4096.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
         - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -525,7 +529,7 @@ paths:
       tags: [keys]
       summary: List one level of keys and folders
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
@@ -533,6 +537,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
         - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -999,10 +1004,11 @@ paths:
       tags: [keys]
       summary: List the last changes of keys that seldom change
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 100.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -1115,9 +1121,10 @@ paths:
       tags: [releases]
       summary: List the folders with releases
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Only folders that begin with this prefix.}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -1150,10 +1157,11 @@ paths:
       tags: [releases]
       summary: Find the folder whose releases contain a key
       x-permission: [write KEY]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: A key that the caller may write.}
         - {name: machines, in: query, schema: {type: boolean}, description: 'If no machine follows that folder, return one that machines follow, even without releases.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -1203,10 +1211,11 @@ paths:
       tags: [keys]
       summary: Find the revision at a time, or the time of a revision
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: at, in: query, schema: {type: string}, description: 'RFC 3339, or a duration before now.'}
         - {name: of, in: query, schema: {type: integer, format: int64}, description: A revision.}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -1302,7 +1311,7 @@ paths:
       tags: [keys]
       summary: Search names and values
       x-permission: [any user]
-      x-consistency: local
+      x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: text, in: query, required: true, schema: {type: string}, description: Text to find.}
@@ -1310,6 +1319,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
         - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
       responses:
         "200":
           description: Success.
@@ -1935,6 +1945,7 @@ components:
       type: object
       required: [file_system, disk_bytes, disk_free, sync_ms, swapped, files, files_max]
       properties:
+        anonymous: {type: boolean}
         busiest: {type: string}
         busiest_holds: {type: integer, format: int64}
         certificate_file: {type: string}

@@ -30,6 +30,9 @@ export const now = () => Date.now() + clockOffset;
 /** Pages of other origins cannot send this header, so only with it does the member accept the cookie. */
 export const ownHeader = { 'Kvorum-Console': '1' };
 
+/** The console also shows keys while there is no quorum. */
+const allowsStale = { 'Kvorum-Current': 'false' };
+
 /** Sends a request, with a JSON body if there is one, and returns the response. */
 export async function send(path, { method, body, signal = AbortSignal.timeout(TIMEOUT_MS) } = {}) {
   let response;
@@ -38,7 +41,7 @@ export async function send(path, { method, body, signal = AbortSignal.timeout(TI
       method: method ?? (body ? 'POST' : 'GET'),
       body: body && JSON.stringify(body),
       signal,
-      headers: { ...ownHeader, ...(body && { 'Content-Type': 'application/json' }) },
+      headers: { ...ownHeader, ...allowsStale, ...(body && { 'Content-Type': 'application/json' }) },
     });
   } catch (error) {
     throw new RequestError(

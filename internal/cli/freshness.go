@@ -41,6 +41,7 @@ func (s *Session) Getter(ctx context.Context) apiclient.Getter {
 			}
 			s.warnOfStale()
 		}
+		q.Header = http.Header{apiclient.CurrentHeader: {"false"}}
 		return s.Request(ctx, q, into)
 	}
 }

@@ -48,6 +48,7 @@ func fillLog(t *testing.T, c *clientv3.Client) {
 func firstResponse(ctx context.Context, method, url, body string) string {
 	for ctx.Err() == nil {
 		request, _ := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+		request.Header.Set("Kvorum-Current", "false")
 		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			time.Sleep(time.Millisecond)

@@ -131,8 +131,8 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 	wildcard := regexp.MustCompile(`\{.*?\}`)
 
 	withStaleMember(t, func(t *testing.T, stale, current *cluster.Member) {
-		get := func(m *cluster.Member, path string) (status int, marked bool) {
-			r := m.User().Send("GET /api/v1"+strings.TrimPrefix(path, "/api/v1"), "")
+		get := func(u cluster.User, path string) (status int, marked bool) {
+			r := u.Send("GET /api/v1"+strings.TrimPrefix(path, "/api/v1"), "")
 			if r.Status == 0 {
 				t.Fatal(r.Body)
 			}
@@ -158,13 +158,16 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 					path += p.Name + "=1&"
 				}
 			}
-			if _, marked := get(current, path); marked {
+			if _, marked := get(current.User(), path); marked {
 				t.Errorf("%s is marked as stale at the leader", path)
 			}
-			status, marked := get(stale, path)
+			status, marked := get(stale.User(), path)
 			// A cached route fails too if the member has no copy yet.
 			if fails := status >= http.StatusInternalServerError; described != route.Cached && fails != (described == route.Linearizable) {
 				t.Errorf("%s is described as %s, but has status %d without a quorum", path, described, status)
+			}
+			if slices.ContainsFunc(methods.Get.Parameters, func(p parameter) bool { return p.Name == apiclient.CurrentHeader }) {
+				status, marked = get(stale.User().With(apiclient.CurrentHeader, "false"), path)
 			}
 			if marked && status == http.StatusOK {
 				served++
@@ -172,6 +175,7 @@ func TestCutOffMember_RoutesFailOrAreMarked(t *testing.T) {
 				t.Errorf("%s has status %d, and is not marked as stale", path, status)
 			}
 		}
+		stale.User().Want("GET keys?prefix=/a/", "", http.StatusServiceUnavailable, "Kvorum-Current: false")
 		if served < 10 {
 			t.Errorf("only %d routes work without a quorum", served)
 		}

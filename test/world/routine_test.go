@@ -118,7 +118,7 @@ func (r *routine) send(line, input string) (output string, err error) {
 			output, err = p.command(ctx, rootUser, input, strings.Fields(line)...)
 			return err
 		}
-		// Without the header, a server may respond before it has applied the write of the previous line.
+		// Without the header, a local route may respond before the server has applied the write of the previous line.
 		c := p.newHTTPClient(r.nextServer(), rootUser)
 		response, err := c.call(ctx, line, input, apiclient.CurrentHeader, "true")
 		if err == nil && strings.HasPrefix(line, "GET ") && c.server.isMember() { // its local state is now current

@@ -99,8 +99,8 @@ func (c *Client) Reconnect() {
 	}
 }
 
-// CurrentHeader makes the routes that browse keys linearizable. A member that cannot confirm that its data is current
-// then responds with status 503, instead of with that data.
+// CurrentHeader says whether a read needs current data. With "true", a member that cannot confirm that responds with
+// status 503 within a second. With "false", it responds with the data that it has.
 const CurrentHeader = "Kvorum-Current"
 
 // StaleHeader marks a response whose data may be outdated. Its value is their age in seconds.

@@ -125,7 +125,7 @@ func (r reader) entries(ctx context.Context, prefix string) (all []apiclient.Ent
 	query := url.Values{"prefix": {prefix}}
 	for {
 		var page apiclient.KeyPage
-		if _, err := r.session.Request(ctx, apiclient.Request{Path: "ls", Query: query}, &page); err != nil {
+		if _, err := r.session.Getter(ctx)("ls", query, &page); err != nil {
 			return nil, err
 		}
 		all = append(all, page.Entries...)

@@ -57,7 +57,7 @@ func (a *API) releaseRoutes() []memberRoute {
 				Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases",
 				Parameters: []route.Parameter{route.Text("prefix", "Only folders that begin with this prefix.")},
 			},
-			handler: handle(s.listFolders), right: anyUser, subject: aboutPrefix,
+			handler: handle(s.listFolders), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
@@ -68,7 +68,7 @@ func (a *API) releaseRoutes() []memberRoute {
 				},
 				Permission: "write KEY",
 			},
-			handler: handle(s.owner), right: anyUser, subject: aboutKey,
+			handler: handle(s.owner), right: anyUser, browses: true, subject: aboutKey,
 		},
 		{
 			Route: route.Route{

@@ -52,7 +52,7 @@ func (a *API) serve(row memberRoute) func(*route.Request) (any, error) {
 		var result any
 		err := method.Begin(ctx, equivalent)
 		if err == nil && row.showsData() {
-			err = a.monitor.checkFreshness(r)
+			err = a.monitor.checkFreshness(r, row.browses)
 		}
 		if err == nil {
 			result, err = row.handler.serve(r)

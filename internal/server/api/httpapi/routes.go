@@ -23,6 +23,9 @@ type memberRoute struct {
 	right  right
 	public bool
 
+	// browses is set if the handler reads keys from this member's own state. See checkFreshness.
+	browses bool
+
 	// subject returns the request of etcd's API that concerns the same keys or user. The gate admits, meters and
 	// records the route like that request. If subject is nil, that is a request for the member's status.
 	subject func(*request) proto.Message
@@ -74,6 +77,9 @@ func (a *API) Routes() (all []route.Route) {
 			r := row.Route
 			r.Serve, r.Returns, r.Tag = a.serve(row), row.handler.returns, tag
 			r.Permission = cmp.Or(r.Permission, row.right.name, route.NoLogin)
+			if row.browses {
+				r.Consistency, r.RequestHeaders = route.Linearizable, append(r.RequestHeaders, allowsStale)
+			}
 			if row.showsData() {
 				r.Headers = append(r.Headers, staleHeader)
 				r.Consistency = cmp.Or(r.Consistency, route.Local)
@@ -111,7 +117,7 @@ func (b browser) keyRoutes() []memberRoute {
 				Pattern: "GET /api/v1/ls", Name: "ls", Summary: "List one level of keys and folders",
 				Parameters: []route.Parameter{prefix, offset, around, limit, revision, hide},
 			},
-			handler: handle(b.ls), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.ls), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
@@ -120,14 +126,14 @@ func (b browser) keyRoutes() []memberRoute {
 					prefix, offset, around, limit, route.Integer("preview", "Bytes of each value, at most 4096."), revision, hide,
 				},
 			},
-			handler: handle(b.listKeys), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.listKeys), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
 				Pattern: "GET /api/v1/search", Name: "search", Summary: "Search names and values",
 				Parameters: []route.Parameter{prefix, route.Text("text", "Text to find.").Required(), after, limit, revision, hide},
 			},
-			handler: handle(b.search), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.search), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
@@ -138,14 +144,14 @@ func (b browser) keyRoutes() []memberRoute {
 					limit, full,
 				},
 			},
-			handler: handle(b.history), right: anyUser, subject: aboutKey,
+			handler: handle(b.history), right: anyUser, browses: true, subject: aboutKey,
 		},
 		{
 			Route: route.Route{
 				Pattern: "GET /api/v1/deleted", Name: "deleted", Summary: "List deleted keys",
 				Parameters: []route.Parameter{prefix, offset, limit, revision, hide},
 			},
-			handler: handle(b.deleted), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.deleted), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
@@ -155,14 +161,14 @@ func (b browser) keyRoutes() []memberRoute {
 					after, limit, full,
 				},
 			},
-			handler: handle(b.diff), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.diff), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
 				Pattern: "GET /api/v1/rare", Name: "rare", Summary: "List the last changes of keys that seldom change",
 				Parameters: []route.Parameter{prefix, route.Integer("limit", "Entries in the response, at most 100.")},
 			},
-			handler: handle(b.rare), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.rare), right: anyUser, browses: true, subject: aboutPrefix,
 		},
 		{
 			Route: route.Route{
@@ -172,7 +178,7 @@ func (b browser) keyRoutes() []memberRoute {
 					route.Text("at", "RFC 3339, or a duration before now."), route.Integer("of", "A revision."),
 				},
 			},
-			handler: handle(b.revision), right: anyUser,
+			handler: handle(b.revision), right: anyUser, browses: true,
 		},
 	}
 }
