@@ -1,2 +1,2 @@
-// Package fileio locks files, and reads and writes large files efficiently.
+// Package fileio locks files, limits input, and reads and writes large files efficiently.
 package fileio
