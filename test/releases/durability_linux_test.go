@@ -26,10 +26,11 @@ func TestSync_SyncsBeforeItRenames(t *testing.T) {
 	n := cluster.Start(t, cluster.Options{}).User()
 	dir := t.TempDir()
 	template := "--template=" + writeFile(t, t.TempDir(), "t", `{{key "a"}}`) + ":" + dir + "/conf"
+	const temporary = `(\.kvorum-(new|staged)-|/#\d+)` // a private file is opened before it has a name
 	steps := []struct{ pattern, name string }{
 		{`(fsetxattr\(.*"user\.kvorum\.run|openat\(.*kvorum-run", O_WRONLY)`, "mark"},
-		{`write\(.*\.kvorum-(new|staged)-`, "write"},
-		{`fsync\(.*\.kvorum-(new|staged)-`, "sync-file"},
+		{`write\(.*` + temporary, "write"},
+		{`fsync\(.*` + temporary, "sync-file"},
 		{`fsync\(`, "sync-dir"},
 		{`syncfs\(`, "sync-all"},
 		{`rename.*\.kvorum\.yaml"`, "rename-state"},

@@ -223,3 +223,16 @@ func TestSync_FollowsThroughFailures(t *testing.T) {
 	set("replaced")
 	follows("replaced")
 }
+
+func TestSync_ReportsNoCommandLine(t *testing.T) {
+	t.Parallel()
+	n := cluster.Start(t, cluster.Options{}).User()
+	n.Run("put /c/a 1")
+	for flag, want := range map[string]string{"check": "the check of", "exec": "the reload of", "health": "the health check failed"} {
+		n.Start("sync", "/c/", t.TempDir(), "--report", "--machine="+flag, "--"+flag+"=false --password=hunter2")
+		n.Await("GET machines", want)
+	}
+	if stored := n.Run("get --prefix /kvorum/"); strings.Contains(stored, "hunter2") {
+		t.Errorf("the store has:\n%s", stored)
+	}
+}

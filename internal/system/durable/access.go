@@ -1,6 +1,7 @@
 package durable
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,7 +20,7 @@ type Access struct {
 func (r Replacer) CustomAccess(root *os.Root, name string, info fs.FileInfo) *Access {
 	m := readMetadata(filepath.Join(root.Name(), name), info)
 	acl := m.attributes[aclAttribute]
-	usualMode := m.mode == fs.ModeDir|0o755 || m.mode == 0o644 || (r.Mode != 0 && !info.IsDir())
+	usualMode := m.mode == fs.ModeDir|0o755 || m.mode == cmp.Or(r.NewMode, 0o644) || (r.Mode != 0 && !info.IsDir())
 	usualOwner := r.UID != nil || m.uid == os.Geteuid()
 	usualGroup := r.GID != nil || m.gid == os.Getegid()
 	switch {

@@ -25,8 +25,20 @@ type Replacer struct {
 	Mode     fs.FileMode
 	UID, GID *int
 
+	// NewMode is the mode of a new file if Mode is zero. If both are zero, that is 0644, less the umask.
+	NewMode fs.FileMode
+
 	// Warn, if not nil, receives a sentence for each file that has lost something by its replacement.
 	Warn func(text string)
+}
+
+// Private returns a Replacer whose new files only their owner can read, and the group if r sets one.
+func (r Replacer) Private() Replacer {
+	r.NewMode = 0o600
+	if r.GID != nil {
+		r.NewMode = 0o640
+	}
+	return r
 }
 
 // ForNotes returns the Replacer for the records that a program keeps among the files of r. They have no secrets, and do not get

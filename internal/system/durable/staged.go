@@ -40,6 +40,9 @@ func (r Replacer) StageWith(root *os.Root, name, temp string, former *Access, wr
 
 // stage is Stage for a file with some metadata, which may be nil.
 func (r Replacer) stage(root *os.Root, name, temp string, old *metadata, write func(io.Writer) error) (*Staged, error) {
+	if !old.isRegular() {
+		r.Mode = cmp.Or(r.Mode, r.NewMode)
+	}
 	path := filepath.Join(root.Name(), name)
 	f, err := r.create(root, temp, old)
 	if err != nil {

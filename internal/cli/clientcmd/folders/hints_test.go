@@ -15,7 +15,7 @@ import (
 )
 
 func TestHealthHint_IsOmittedOnceTheServiceHasStarted(t *testing.T) {
-	failed := &publisher.RolloutError{Release: release.Release{Reason: HealthFailure}}
+	failed := &publisher.RolloutError{Release: release.Release{Reason: HealthCheck + " failed: "}}
 	before := healthHint(failed)
 	failed.Progress.ObservedUntil = new(time.Now())
 	if after := healthHint(failed); !strings.Contains(before, "--health-wait") || after != "" {

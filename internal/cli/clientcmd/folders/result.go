@@ -109,12 +109,12 @@ func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awai
 	return f
 }
 
-// HealthFailure begins the error that sync reports for --health.
-const HealthFailure = "the health check failed: "
+// HealthCheck is the name of the command of sync --health in errors.
+const HealthCheck = "the health check"
 
 // healthHint returns the advice for an error that quotes a failure of sync --health, or "".
 func healthHint(err error) string {
-	if err == nil || !strings.Contains(err.Error(), HealthFailure) {
+	if err == nil || !strings.Contains(err.Error(), HealthCheck+" failed: ") {
 		return ""
 	}
 	if failed, ok := errors.AsType[*publisher.RolloutError](err); ok {

@@ -3,10 +3,12 @@ package syncdir
 import (
 	"fmt"
 	"io/fs"
+	"os"
 	"os/user"
 	"strconv"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/system/durable"
 )
 
@@ -24,6 +26,28 @@ func parseAccess(mode, owner, group string) (a durable.Replacer, err error) {
 	}
 	a.GID, err = lookupID(group, user.LookupGroup, func(g *user.Group) string { return g.Gid })
 	return a, err
+}
+
+// accessOfDirectory adds the mode of new files to the access that the flags give a directory. Values may be secrets, so new files are
+// private, unless the directory's service may rely on readable ones.
+func accessOfDirectory(flags durable.Replacer, dir string) durable.Replacer {
+	if folder.IsReadableCopy(dir) {
+		return flags
+	}
+	return flags.Private()
+}
+
+// accessOfFile is accessOfDirectory for a rendered file, which may lie within a directory of the job. A file that exists at
+// startup gets its mode again if it is deleted later.
+func accessOfFile(flags durable.Replacer, name string, within *directory) durable.Replacer {
+	if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() {
+		flags.NewMode = info.Mode().Perm()
+		return flags
+	}
+	if within != nil {
+		return within.access
+	}
+	return flags.Private()
 }
 
 func lookupID[T any](name string, lookup func(string) (T, error), idOf func(T) string) (*int, error) {

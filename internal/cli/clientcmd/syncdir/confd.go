@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/clientcmd/syncdir/render"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/system/durable"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 	"github.com/kvorum/kvorum/internal/system/textfile"
 )
 
@@ -107,7 +108,7 @@ func resourceTexts(dir string) map[string]string {
 	texts := map[string]string{}
 	names, _ := resourceFiles(dir)
 	for _, name := range names {
-		if text, err := os.ReadFile(name); err == nil {
+		if text, err := readonce.File(name); err == nil {
 			texts[name] = string(text)
 		}
 	}
@@ -136,7 +137,7 @@ func (s *syncer) warnAbout(name string) logFunc {
 
 // readTOML decodes a file, and returns the names of the fields that into does not have.
 func readTOML(name string, into any) (unknown []string, err error) {
-	text, err := os.ReadFile(name)
+	text, err := readonce.File(name)
 	if err != nil {
 		return nil, err
 	}

@@ -122,7 +122,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *subscriber.Snapshot) 
 func (j *job) writeAll(ctx context.Context, s *syncer, keys *subscriber.Snapshot) error {
 	u := update{
 		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf, vault: &s.vault,
-		origin: originOf(keys.Lineage, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,
+		origin: originOf(keys.Lineage, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty, once: s.once,
 		snapshotKeeps: func(recorded lineage.Source) (bool, error) { return keys.Keeps(ctx, recorded) },
 		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
 			j.usesServices.Store(true)
@@ -139,9 +139,8 @@ func (j *job) writeAll(ctx context.Context, s *syncer, keys *subscriber.Snapshot
 	if j.check != "" {
 		u.check = func(src, dest string) error {
 			command, _ := child.CheckCommand(j.check, src) // it was checked at the start
-			if err := s.shell.run(ctx, command, j.check); err != nil {
-				return commandError{fmt.Sprintf("the check of %s failed: %s", dest,
-					strings.ReplaceAll(err.Error(), src, dest))}
+			if err := s.shell.run(ctx, command, "the check of "+dest); err != nil {
+				return commandError{strings.ReplaceAll(err.Error(), src, dest)}
 			}
 			return nil
 		}
@@ -171,7 +170,7 @@ func (j *job) runReload(ctx context.Context, s *syncer) error {
 		return nil
 	}
 	j.installed = true
-	if err := s.shell.run(ctx, j.reload, j.reload); err != nil {
+	if err := s.shell.run(ctx, j.reload, "the reload of "+j.target()); err != nil {
 		j.unfinished = true
 		return commandError{err.Error()}
 	}
@@ -236,6 +235,12 @@ func (e commandError) Error() string { return e.text }
 // failure returns the error with which the command exits after the last update, or nil.
 func (j *job) failure() error {
 	switch d, _ := j.outputs[0].(*directory); {
+	case errors.Is(j.err, errNothingToWrite):
+		return &exit.Failure{
+			Code: exit.NotFound,
+			Err:  fmt.Errorf("there are no keys below %s, so %s was not written", j.from(), j.target()),
+			Hint: "If the folder and the cluster are the right ones, add --allow-empty.",
+		}
 	case errors.Is(j.err, folder.ErrNoKeys):
 		remedy := "add --allow-empty"
 		if d != nil {

@@ -58,6 +58,7 @@ type update struct {
 	// These decide whether an empty folder may change the files.
 	origin        origin
 	allowEmpty    bool
+	once          bool
 	source        lineage.Source
 	snapshotKeeps func(recorded lineage.Source) (bool, error)
 }
@@ -67,6 +68,12 @@ type update struct {
 func (u update) unexpectedlyEmpty() bool {
 	return lineage.Overlap{Stored: len(u.keys.Keys)}.IsMissing() && u.reset
 }
+
+// errNothingToWrite is the error of --once for a new output without keys. Nothing is created, so that a repetition fails too.
+var errNothingToWrite = errors.New("the folder has no keys")
+
+// requiresKeys reports whether a new output fails because there are no keys. Without --once, sync waits for them instead.
+func (u update) requiresKeys() bool { return u.once && !u.allowEmpty && u.unexpectedlyEmpty() }
 
 // warning returns a Replacer that logs what files lose.
 func (u update) warning(r durable.Replacer) durable.Replacer {
@@ -99,6 +106,9 @@ func (d *directory) prepare(u update) (change, error) {
 	if u.lost != nil {
 		return nil, u.lost
 	}
+	if u.requiresKeys() && d.isNew() {
+		return nil, errNothingToWrite
+	}
 	u.keys.Dotfiles = d.dotfiles
 	if d.next = u; u.reset {
 		d.written = nil
@@ -116,6 +126,11 @@ func (d *directory) prepare(u update) (change, error) {
 		return nil, err
 	}
 	return d, u.check(temp, d.name)
+}
+
+func (d *directory) isNew() bool {
+	_, err := os.Stat(filepath.Join(d.name, folder.StateFile))
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // directoryForCheck creates a directory for the files that are proposed for a target. If possible, it is as protected as that.
@@ -255,7 +270,11 @@ func (f *file) prepare(u update) (change, error) {
 	}
 	old, err := os.Stat(f.name)
 	lacksKeys := usesKeys && u.from != "" && u.unexpectedlyEmpty()
-	suspect := lacksKeys && err == nil && old.Size() > 0 && !(durable.Replacer{}).Holds(f.name, content)
+	isNew := err != nil || old.Size() == 0
+	if lacksKeys && isNew && u.requiresKeys() && !usesServices { // the keys of a template with services are often optional
+		return nil, errNothingToWrite
+	}
+	suspect := lacksKeys && !isNew && !(durable.Replacer{}).Holds(f.name, content)
 	if suspect {
 		if keep, err := u.keepsFile(f.name, usesServices); keep {
 			return nil, cmp.Or(err, folder.ErrNoKeys)

@@ -28,8 +28,8 @@ func (s *syncer) addRollouts(t *subscriber.Target, j *job) {
 	if s.health != "" {
 		t.HealthTimeout, t.HealthGrace = cmp.Or(s.timeout, healthTimeout), s.healthWait
 		t.Health = func(ctx context.Context) error {
-			if err := s.shell.run(ctx, s.health, s.health); err != nil {
-				return commandError{folders.HealthFailure + err.Error()}
+			if err := s.shell.run(ctx, s.health, folders.HealthCheck); err != nil {
+				return commandError{err.Error()}
 			}
 			return nil
 		}

@@ -41,7 +41,8 @@ func (s *shell) close() {
 	}
 }
 
-// run runs a command, which errors call by the given name. It stops the command after the timeout, or when ctx ends.
+// run runs a command, and stops it after the timeout, or when ctx ends. Errors use the name instead of the command, whose arguments
+// may contain a password, because others can read them in reports.
 func (s *shell) run(ctx context.Context, command, name string) error {
 	if s.timeout > 0 {
 		var cancel context.CancelFunc
@@ -57,9 +58,9 @@ func (s *shell) run(ctx context.Context, command, name string) error {
 		return nil
 	}
 	if ctx.Err() != nil && errors.As(err, new(*child.StopError)) {
-		s.logf("%.200s: %v", name, err) // the caller reports no errors while it shuts down
+		s.logf("%s: %v", name, err) // the caller reports no errors while it shuts down
 	}
-	return fmt.Errorf("%.200s: %w", name, err)
+	return fmt.Errorf("%s failed: %w", name, err)
 }
 
 // spawn runs a command as a child process. When ctx ends, it stops all processes of the command except daemons.

@@ -24,7 +24,10 @@ import (
 const help = `Write each key of a folder to a file in a directory, then follow the changes until interrupted.
 The directory belongs to the folder: it must be empty the first time, and the file of a deleted key
 is deleted. The files stay unchanged while no member responds, and if the folder has no keys at
-startup, because its name may be wrong.
+startup, because its name may be wrong. For the same reason, --once fails if it has no keys for a
+new directory or file, unless you add --allow-empty.
+
+New files are private. If the service runs as another user, name it or its group with --owner.
 
 --template writes one file from many keys instead, in the format of Go's text/template:
 
@@ -104,14 +107,14 @@ func Command(a *cli.App) *cobra.Command {
 	fs.DurationVar(&o.timeout, "exec-timeout", 0, "stop a check or reload command after this time (default: never)")
 	fs.StringArrayVar(&o.templates, "template", nil, "write a file from a template, as TEMPLATE:FILE; can be repeated")
 	fs.StringVar(&o.confd, "confd", "", "directory with confd's conf.d and templates")
-	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
+	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged; 0600 for a new file, or 0640 with a group in --owner)")
 	fs.StringVar(&o.owner, "owner", "", "owner of the files, the directory and new subdirectories, as USER, USER:GROUP or :GROUP (default: unchanged)")
 	fs.BoolVar(&o.dotfiles, "dotfiles", false, folders.DotfilesUsage)
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
 	fs.DurationVar(&o.settle, "settle", subscriber.DefaultSettle,
 		"wait until the keys have not changed for this time; without the flag, only after large transactions")
 	fs.BoolVar(&o.allowEmpty, "allow-empty", false,
-		"render templates without keys, even over files that were made from another folder or store")
+		"accept an empty folder: with --once for a new target, and for templates even over files of another folder or store")
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
 	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
@@ -149,8 +152,8 @@ func (s *syncer) configure(args []string) (err error) {
 		return exit.BadArgsf("--machine requires --report")
 	case len(s.tags) > 0 && !s.report:
 		return exit.BadArgsf("--tag requires --report")
-	case s.allowEmpty && len(s.templates) == 0 && s.confd == "":
-		return exit.BadArgsf("--allow-empty requires --template or --confd")
+	case s.allowEmpty && len(s.templates) == 0 && s.confd == "" && !s.once:
+		return exit.BadArgsf("--allow-empty requires --once, --template or --confd")
 	case s.confd == "":
 		s.jobs = make([]*job, 1)
 		s.jobs[0], err = s.jobOfFlags(args)
@@ -188,7 +191,7 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 	}
 	var dir *directory
 	if len(args) > 1 && args[1] != "" {
-		dir = &directory{name: args[1], access: access, dotfiles: o.dotfiles}
+		dir = &directory{name: args[1], access: accessOfDirectory(access, args[1]), dotfiles: o.dotfiles}
 		j.outputs = append(j.outputs, dir)
 	}
 	for _, text := range o.templates {
@@ -196,10 +199,11 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 		if source == "" || name == "" {
 			return nil, exit.BadArgsf("--template %q: expected TEMPLATE:FILE", text)
 		}
-		f := &file{name: name, access: access, template: render.Template{File: source}}
+		f := &file{name: name, template: render.Template{File: source}}
 		if dir != nil && relative(dir.name, filepath.Dir(name)) != "" {
 			f.within = dir
 		}
+		f.access = accessOfFile(access, name, f.within)
 		if err := f.template.Check(); err != nil {
 			return nil, &exit.Failure{Code: exit.InvalidInput, Err: err}
 		}

@@ -207,6 +207,10 @@ func withHost(t *testing.T, seed uint64, state string, test func(*testing.T, *ho
 			defer func() { must(t, os.Remove(dir)) }() // it fails if an original remains
 		}
 		must(t, os.WriteFile(template, []byte(`{{range keys ""}}{{.Key}}={{.Value}} {{end}}`), 0o600))
+		// The service is another user, who relies on the readable files of an earlier version.
+		must(t, os.Mkdir(h.dir+"/etc", 0o755))
+		must(t, os.WriteFile(h.dir+"/etc/"+folder.StateFile, []byte("keys: {}\n"), 0o644))
+		must(t, os.WriteFile(h.dir+"/conf", nil, 0o644))
 		newAgent := func(s *site) func(context.Context) {
 			h.site = s
 			return h.agent(template)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/system/durable"
+	"github.com/kvorum/kvorum/internal/system/fileio"
 )
 
 // ErrForeign is returned if a directory has files that Write has not made, or is the copy of another folder.
@@ -204,7 +205,7 @@ func Missing(dir string, f Folder) bool {
 // earlierFiles returns the files that earlier calls of Write have made, or an error if f must not replace them. first means
 // that the directory has no state.
 func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder, source lineage.Source) (files []string, err error) {
-	stateLost := first || (s.Incomplete && s.Of == nil)
+	stateLost := first || s.isLost()
 	switch {
 	case last != nil && stateLost: // the state was deleted or emptied
 		written, _ := last.files()
@@ -304,16 +305,13 @@ func readFiles(dir string, dotfiles bool) (f Folder, skipped []string, err error
 	}
 	f.Revision, f.History, f.Prefix = s.Revision, s.History, s.Prefix
 	slices.Sort(files)
+	if err := checkReadable(root, files); err != nil {
+		return f, nil, err
+	}
 	for _, file := range files {
 		key, err := keyOf(file)
 		if err != nil {
 			return f, nil, err
-		}
-		// A link is read if it leads to a file in the directory, as in the volumes of Kubernetes.
-		if info, err := root.Stat(file); err != nil {
-			return f, nil, err
-		} else if !info.Mode().IsRegular() { // a read from a pipe may wait forever
-			return f, nil, fmt.Errorf("%s is not a regular file", file)
 		}
 		value, err := root.ReadFile(file)
 		if err != nil {
@@ -326,4 +324,27 @@ func readFiles(dir string, dotfiles bool) (f Folder, skipped []string, err error
 		}
 	}
 	return f, skipped, nil
+}
+
+// checkReadable returns an error unless some files are regular, and within the limits. A link counts if it leads to a file in the
+// directory, as in the volumes of Kubernetes.
+func checkReadable(root *os.Root, files []string) error {
+	total := int64(0)
+	for _, file := range files {
+		info, err := root.Stat(file)
+		if err != nil {
+			return err
+		}
+		if !info.Mode().IsRegular() { // a read from a pipe may wait forever
+			return fmt.Errorf("%s is not a regular file", file)
+		}
+		if err := fileio.CheckSize(info.Size(), fileBytesMax); err != nil {
+			return fmt.Errorf("%s: %w for a file; move it out of the directory", file, err)
+		}
+		total += info.Size()
+	}
+	if err := fileio.CheckSize(total, InputBytesMax); err != nil {
+		return fmt.Errorf("%w; apply it in parts", err)
+	}
+	return nil
 }

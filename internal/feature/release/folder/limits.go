@@ -2,6 +2,12 @@ package folder
 
 import "bytes"
 
+// The limits of what is read from files. All of it is held in memory.
+const (
+	InputBytesMax = 1 << 30  // a document, or all files of a directory
+	fileBytesMax  = 64 << 20 // one file of a directory, which is far more than a request holds
+)
+
 // Nesting repeats a name in every key below it, and a YAML alias repeats a whole subtree, so a small document can
 // expand to gigabytes. These limits are checked on the parsed tree, before any key is built.
 const (

@@ -18,11 +18,30 @@ import (
 // with the revision and the leases, but without values, and the fields of copyState.
 const StateFile = ".kvorum.yaml"
 
+// privateComment ends the StateFile of a directory whose new files are private. It is a comment, because readers reject unknown fields.
+const privateComment = "# new files: private\n"
+
 // state is the content of StateFile.
 type state struct {
 	Folder
 	copyState
+	private bool
 }
+
+// IsReadableCopy reports whether a directory is a copy in which new files were not made private, as by versions before 0.12.0. A
+// service of another user may rely on that.
+func IsReadableCopy(dir string) bool {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return false
+	}
+	defer root.Close()
+	s, err := readState(root)
+	return err == nil && !s.isLost() && !s.private
+}
+
+// isLost reports whether the file has lost its content.
+func (s state) isLost() bool { return s.Incomplete && s.Of == nil }
 
 // copyState is what Write records for its next call. Earlier versions of the file have none of these fields.
 type copyState struct {
@@ -40,7 +59,7 @@ func readState(root *os.Root) (s state, err error) {
 		s.Incomplete, s.Files = true, new(string)
 		return s, nil
 	}
-	s.Keys = map[string]Entry{}
+	s.Keys, s.private = map[string]Entry{}, bytes.HasSuffix(text, []byte("\n"+privateComment))
 	n, err := parseYAML(text, 0)
 	if err == nil {
 		err = yaml.Unmarshal(text, &s.copyState)
@@ -78,6 +97,9 @@ func writeState(r durable.Replacer, root *os.Root, f Folder, files []string, inc
 	more, err := yaml.Marshal(copyState{&prefix, incomplete, &lines})
 	if err != nil {
 		return err
+	}
+	if r.NewMode != 0 {
+		more = append(more, privateComment...)
 	}
 	return replaceDurably(r.ForNotes(), root, StateFile, append(text, more...))
 }

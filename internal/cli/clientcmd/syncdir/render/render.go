@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/services"
+	"github.com/kvorum/kvorum/internal/system/readonce"
 )
 
 // Input is what a template can read.
@@ -30,7 +30,7 @@ type Input struct {
 	OnKeyAccess func()
 }
 
-// Template is a template file, which is read again for each execution.
+// Template is a template file, which is read again for each execution, unless it is a pipe.
 type Template struct {
 	File  string
 	Confd bool // the dialect, unless the functions that the template calls select the other one
@@ -54,7 +54,7 @@ func (t Template) Execute(in Input) ([]byte, error) {
 }
 
 func (t Template) parse(in Input) (*template.Template, error) {
-	text, err := os.ReadFile(t.File)
+	text, err := readonce.File(t.File)
 	if err != nil {
 		return nil, err
 	}
