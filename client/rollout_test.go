@@ -50,7 +50,7 @@ func TestFollow_TakesPartInRollouts(t *testing.T) {
 		wait.For(t, "both reports", func() bool { return strings.Count(must(kvorum("", "machines")), " current") == 2 })
 	}
 
-	const rollout = "apply - /c/ --message next --stages tag=canary,100% --observe 100ms"
+	const rollout = "apply - /c/ --message next --stages tag=canary,100% --observe 100ms --show-values"
 	for value, want := range map[string]string{"many": "is not a valid int", "13": "out of connections"} {
 		awaitReports()
 		if out, err := kvorum("pool: "+value, rollout); err == nil || !strings.Contains(out, want) {

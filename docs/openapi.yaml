@@ -1100,7 +1100,7 @@ paths:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
         - {name: stages, in: query, schema: {type: string}, description: 'Such as 1:manual,100%, or none. Default: the folder''s own. The member runs them after it has responded.'}
         - {name: tolerate, in: query, schema: {type: string}, description: 'How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.'}
-        - {name: validate, in: query, schema: {type: boolean}, description: 'Reject a .json, .yaml or .toml value that does not parse.'}
+        - {name: validate, in: query, schema: {type: boolean}, description: 'Reject a .json, .yaml or .toml value that does not parse. Default: true.'}
         - {name: repeat, in: query, schema: {type: integer, format: int64}, description: 'Ignore the body, and repeat this interrupted release, by default with its stages.'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/HttpapiEdit'}}}
@@ -1109,7 +1109,7 @@ paths:
           description: The new release.
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseResult'}}}
         "409":
-          description: A rollout is running, the key has changed, or a stage has no machine.
+          description: A rollout is running, the key has changed, a stage has no machine, or the changes have failed in a rollout and stages is missing.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         "429":
           description: The member runs too many rollouts.
@@ -1178,7 +1178,7 @@ paths:
       x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
-        - {name: to, in: query, schema: {type: integer, format: int64}, description: 'The release to restore. Default: the previous one.'}
+        - {name: to, in: query, schema: {type: integer, format: int64}, description: 'The release to restore. Default: the previous one. It is required after drift, and after a rollback.'}
         - {name: current, in: query, schema: {type: integer, format: int64}, description: Proceed only if this is the current release.}
         - {name: message, in: query, schema: {type: string}, description: The reason.}
       responses:
@@ -1186,7 +1186,7 @@ paths:
           description: The new release.
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseResult'}}}
         "409":
-          description: A rollout is running, or the folder has changed.
+          description: A rollout is running, the folder has changed, or the parameter to is required.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/stages:
@@ -2099,6 +2099,7 @@ components:
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/PlannedChange'}, description: The first 500 changes.}
         conflicts: {type: integer, format: int64}
+        invalid: {type: boolean, description: 'A .json, .yaml or .toml value does not parse, so there are no steps without force.'}
         keys: {type: integer, format: int64, description: The number of keys that change; a moved key counts once.}
         later: {type: integer, format: int64}
         leases: {type: array, items: {$ref: '#/components/schemas/PlannedLease'}, description: 'Requests for /v3/lease/grant, to be sent before the steps.'}
@@ -2116,7 +2117,7 @@ components:
         content: {type: string, format: byte, description: 'The document, or the value of a put.'}
         document: {type: integer, format: int64}
         encoding: {type: string}
-        force: {type: boolean, description: Return the steps despite conflicts.}
+        force: {type: boolean, description: Return the steps despite conflicts and invalid values.}
         format: {type: string, enum: [yaml, json, env, toml, ini, properties]}
         keys: {type: array, items: {type: string, format: byte}, description: Only these keys.}
         name: {type: string, description: The name of the document's file.}
@@ -2315,8 +2316,9 @@ components:
         keys: {type: integer, format: int64, description: The number of keys that differ.}
     ReleaseFailure:
       type: object
-      required: [release, machines, reason]
+      required: [folder, release, machines, reason]
       properties:
+        folder: {type: string, description: 'The folder of the release, which may be an outer folder or a subfolder.'}
         machines: {type: array, items: {type: string}, description: 'Those on which it has failed, or else those that have tried it.'}
         reason: {type: string}
         release: {type: integer, format: int64}

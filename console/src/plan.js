@@ -9,7 +9,7 @@ import { transact } from './store.js';
  * @typedef {{ keys: number, txn: { compare: { key: string, range_end?: string }[] } }} Step
  * @typedef {{ keys: number, conflicts: number, owned: number, later: number, warnings: string[], changes: Change[],
  *   leases: object[], steps: Step[], revision: number, prefix?: string, staged?: string[],
- *   partly_staged?: boolean }} Plan
+ *   partly_staged?: boolean, invalid?: boolean }} Plan
  * @typedef {{ progress?: (done: number, total: number) => void, signal?: AbortSignal }} Options
  * @typedef {{ keys: number, revisions: number[], error?: Error }} Outcome
  */
@@ -31,7 +31,7 @@ export function encode(request) {
 const decode = base64 => (base64 === null ? null : fromBase64(base64));
 
 /**
- * Requests a plan. It has its steps in spite of conflicts, which the caller must have the user confirm.
+ * Requests a plan. It has its steps in spite of conflicts and invalid values, which the caller must have the user confirm.
  * @param {Record<string, any>} request
  * @returns {Promise<Plan>}
  */

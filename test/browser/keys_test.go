@@ -189,7 +189,7 @@ func TestBringBack_UndoesADeploymentInAFolder(t *testing.T) {
 	p := open(t, cluster.Endpoints()[0], fmt.Sprintf("#/keys/config/?rev=%d", before))
 	p.click("Restore this folder")
 	p.sees("3 keys will change")
-	p.sees("1 key with a lease skipped")
+	p.sees("1 key with a lease or TTL skipped")
 	p.click("Restore")
 	p.sees("Restored /config/ as of")
 	expect(t, c, "/config/a", "1", 3)

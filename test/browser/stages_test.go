@@ -106,7 +106,9 @@ func TestStages_OfAFolderApplyToEachChangeAndArePictured(t *testing.T) {
 
 	importMauve("1 key")
 	p.click("Use no stages")
-	p.sees("These changes have failed in the rollout of release 3: web2: unknown colour")
+	p.sees("These changes have failed in the rollout of release 3 of /shop/: web2: unknown colour")
+	p.cannotClick("Import")
+	p.click("Write them to all machines at once")
 	p.click("Import")
 	p.sees("Saved as release 5")
 	p.address("#/releases/shop/")

@@ -88,7 +88,7 @@ func (s *greeters) release(greeting, flags string) *cluster.Command {
 
 func release(u cluster.User, folder string, keys map[string]string, flags string) *cluster.Command {
 	document, _ := json.Marshal(keys) // strings always encode
-	return u.WithInput(string(document)).Start("apply - " + folder + " --format json --yes --message test " + flags)
+	return u.WithInput(string(document)).Start("apply - " + folder + " --format json --yes --show-values --message test " + flags)
 }
 
 // checkExclusion checks G4 for all the work that the examples have done.

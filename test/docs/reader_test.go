@@ -173,7 +173,7 @@ func (r *reader) start(t *testing.T, env []string, text string) *launch.Child {
 }
 
 func (r *reader) command(ctx context.Context, env []string, text string) *exec.Cmd {
-	text = r.here.Replace(text)
+	text = showsValues.ReplaceAllString(r.here.Replace(text), "$0--show-values ")
 	line := append(slices.Clone(r.enterNetwork), r.shell, "-c", text)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
 	cmd.Dir, cmd.Env = r.work, env
@@ -183,6 +183,9 @@ func (r *reader) command(ctx context.Context, env []string, text string) *exec.C
 	}
 	return cmd
 }
+
+// showsValues matches the commands that show values on a reader's terminal, but not in the pipe of a test.
+var showsValues = regexp.MustCompile(`\bkvorum (apply|release rollback) `)
 
 var (
 	defaultPort = regexp.MustCompile(`[\w.-]+:(2379|2380)\b`)

@@ -37,7 +37,7 @@ func (r *releases) check(round int) {
 	const stages = " --stages tag=canary:0s"
 	r.mustRun(r.canary, r.plain)
 	r.retry("roll out a bad release", func(context.Context) error {
-		_, err := r.try(r.applyCommand("bad") + stages)
+		_, err := r.try(r.applyCommand("bad") + stages + " --show-values")
 		if err == nil {
 			r.t.Fatal("a release that breaks the reload was promoted")
 		}

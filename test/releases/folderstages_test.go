@@ -155,23 +155,42 @@ func TestFolderStages_BindUsersWhoMayNotReadThem(t *testing.T) {
 	})
 }
 
-func TestApply_WarnsOfChangesThatHaveFailed(t *testing.T) {
+func TestApply_RejectsChangesThatHaveFailed(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
 		s := startShop(t, c)
 		s.WithInput("pool: 0").Exits(1, "rolled back", "apply /c/ -m bad --stages 1,100%")
-		const warning = "have failed in the rollout of release 2: web1: the pool is empty"
+		const warning = `have failed in the rollout of release 2 of "/c/": web1: the pool is empty`
 		merged := s.WithInput("pool: 0\nother: 1")
-		merged.Exits(0, warning, "apply /c/ --dry-run")
-		if out := merged.Run("apply /c/ --dry-run --hide-values"); strings.Contains(out, "is empty") || !strings.Contains(out, "web1") {
+		merged.Exits(1, warning, "apply /c/ --dry-run")
+		merged.Exits(1, "--stages none", "apply /c/")
+		merged.Exits(1, "--stages none", "apply /c/ -m merge")
+		s.WithInput("c: {pool: 0}").Exits(1, "--stages none", "apply /")
+		const bad = `{"plan":{"operation":"apply","prefix":"L2Mv","content":"cG9vbDogMA=="},"message":"why"}` // pool: 0
+		s.Want("POST releases/edit?prefix=/c/", bad, 409, "stages=none")
+		s.wantProtected()
+		if out := merged.Run("apply /c/ --dry-run --hide-values --stages none"); strings.Contains(out, "is empty") || !strings.Contains(out, "web1") {
 			t.Errorf("with hidden values: %s", out)
 		}
-		merged.Exits(0, warning, "apply /c/ -m merge")
+		merged.Exits(0, warning, "apply /c/ -m merge --stages none --show-values")
 		time.Sleep(2 * time.Second)
 		s.Exits(0, "[failing on 2 machines] merge", "release list /c/")
 		s.Exits(0, `"failed_machines":["web1","web2"]`, "release list /c/ -w json")
 		s.Run("release rollback /c/ --wait")
 		s.Exits(0, "[repeats the failed release 2] merge", "release list /c/")
-		merged.Exits(0, warning, "apply /c/")
+		s.Exits(1, "name the release to restore", "release rollback /c/")
+		s.Want("POST releases/rollback?prefix=/c/", "", 409, "name the release to restore")
+		merged.Exits(1, "--stages none", "apply /c/")
+		s.Want("POST releases/edit?prefix=/c/&stages=none", bad, 200, `"repeats":2`)
+	})
+}
+
+func TestApply_ObservesTheFoldersStagesForAnotherTime(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		s := startShop(t, c)
+		s.WithInput("pool: 11").Exits(int(exit.BadArgs), "requires --stages", "apply /c/ --observe 2s")
+		s.Run("release stages /c/ 1:1h,100%:1h")
+		s.WithInput("pool: 11").Exits(0, "1:2s,100%:2s", "apply /c/ --observe 2s")
+		s.Exits(0, "1:1h0m0s", "release stages /c/")
 	})
 }
 

@@ -60,10 +60,9 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 			t.Errorf("after the wait, %s contains %q, %v", name, text, err)
 		}
 	}
-	rejection := "two, " + dir + "/two: the check of " + dir + "/two failed: " +
-		"! grep -h bad {{.src}}/a: exit status 1: bad1"
+	rejection := "two, " + dir + "/two: the check of " + dir + "/two failed: exit status 1: bad1"
 	for range 2 { // the second run changes nothing
-		apply(1, rejection, "{a: bad1, b: 1}", "--wait")
+		apply(1, rejection, "{a: bad1, b: 1}", "--wait", "--show-values")
 	}
 	awaitFile(t, dir+"/two/a", "2")
 	proxy.Exits(0, "failed", "machines", "/c/app", "--user=web:pw")

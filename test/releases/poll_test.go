@@ -28,7 +28,7 @@ func TestFolderPoll_TakesPartInRollouts(t *testing.T) {
 		version := ann.Match(poll, "", 200, `"release":1,"candidate":false,"keys":{"colour":"blue"}`).Field("version")
 		ann.Want(poll+version+"&wait=0", "", 200, "blue")
 
-		rollout := ann.Start(apply("red") + " --stages tag=canary:1h,100%")
+		rollout := ann.Start(apply("red") + " --stages tag=canary:1h,100% --show-values")
 		version = ann.Match(poll+version, "", 200, `"candidate":true,"keys":{"colour":"red"}`).Field("version")
 		ann.Want("GET folder?prefix=/c/", "", 200, "blue")
 		ann.Match("GET releases?prefix=/c/", "", 200, `"status":"running".*"machine":"web1"`)

@@ -24,7 +24,8 @@ func TestApply_ValidatesBeforeWriting(t *testing.T) {
 		n.Exits(int(code), text, "", append([]string{"apply", file, "/c/"}, flags...)...)
 	}
 	apply(exit.InvalidInput, "--allow-invalid", "-m=why", "--dry-run")
-	apply(exit.InvalidInput, `1{"a":`, "--check=! cat {{.src}}/kept {{.src}}/limits.json")
+	apply(exit.InvalidInput, "--allow-invalid")
+	apply(exit.InvalidInput, `1{"a":`, "--allow-invalid", "--show-values", "--check=! cat {{.src}}/kept {{.src}}/limits.json")
 	apply(exit.BadArgs, "requires --message", "--stages=1")
 	apply(exit.BadArgs, "must be larger", "-m=why", "--stages=5,1")
 	if after := n.Revision(); after != before {
@@ -99,8 +100,8 @@ func TestReleases_PrintJSONAndHideValues(t *testing.T) {
 		code       exit.Code
 		text, json string
 	}{
-		{apply("a: [hunter2", "/c/"), exit.InvalidInput, "omit --hide-values", ""},
-		{apply("a: hunter2", "/c/ --check=cat<{{.src}}/a;false"), exit.InvalidInput, "Omit --hide-values", `"changes":1`},
+		{apply("a: *hunter2", "/c/"), exit.InvalidInput, "--show-values", ""},
+		{apply("a: hunter2", "/c/ --check=cat<{{.src}}/a;false"), exit.InvalidInput, "--show-values", `"changes":1`},
 		{apply("{a: hunter2, web: {x: 2}}", "/c/ -m=why --dry-run"), 0, "own: /c/web/", `"changes":2,"left_out":["/c/web/"]`},
 		{apply("{a: good, web: {x: 2}}", "/c/ -m=why --dry-run --exit-code"), exit.Differs, "still changes 1 key there", `"changes":1`},
 		{apply("a: good", "/c/ -m=why --dry-run --prune --exit-code"), 0, "No difference outside", `"changes":0`},
@@ -110,7 +111,10 @@ func TestReleases_PrintJSONAndHideValues(t *testing.T) {
 		{"release rollback /c/ 1 --wait=1h", exit.Error, "(hidden)", `"outcome":"rejected"`},
 	} {
 		for flag, want := range map[string]string{"-w=simple": c.text, "-w=json": c.json} {
-			p := n.Start(c.command + " --hide-values " + flag)
+			if strings.Contains(c.command, "--dry-run") || strings.Contains(c.command, "diff") {
+				flag += " --hide-values"
+			}
+			p := n.Start(c.command + " " + flag)
 			if code := p.ExitCode(); code != int(c.code) || !strings.Contains(p.Output(), want) || strings.Contains(p.Output(), "hunter2") {
 				t.Errorf("%s %s: exit code %d, want %q: %s", c.command, flag, code, want, p.Output())
 			}

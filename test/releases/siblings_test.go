@@ -76,7 +76,7 @@ func startWorker(u cluster.User, host, id string, apply func(colour string) stri
 func accept(string) string { return "" }
 
 func releaseColour(u cluster.User, colour, flags string) *cluster.Command {
-	return u.WithInput("colour: " + colour).Start("apply - /c/ --format yaml --yes --message test " + flags)
+	return u.WithInput("colour: " + colour).Start("apply - /c/ --format yaml --yes --show-values --message test " + flags)
 }
 
 // withWorkers runs a test with the release blue, and a proxy for the workers.

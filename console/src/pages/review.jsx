@@ -11,11 +11,11 @@ import { preview, summary } from '../value.js';
 import { useOwner } from './released.jsx';
 import { SaveOptions, usePlanSaving } from './saving.jsx';
 
-const conflicts = { stale: 'Changed since the export', differs: 'Exists' };
+const conflicts = { stale: 'Changed since the export', unchecked: 'Possibly deleted since the export', differs: 'Exists' };
 
 /** The text that follows the result of an undo. */
 export const skippedByUndo = keys =>
-  keys ? `. ${count(keys, 'key was', 'keys were')} skipped: changed since, or with a lease` : '';
+  keys ? `. ${count(keys, 'key was', 'keys were')} skipped: changed since, or with a lease or TTL` : '';
 
 /**
  * Shows the server's plan for a request, and executes it. first is that plan if the caller has loaded it, said replaces
@@ -27,6 +27,7 @@ export function Review({ title, request, first, action, said, note = '', command
   const { value: plan, error } = loaded;
   const [problem, setProblem] = useState('');
   const [confirmed, setConfirmed] = useState(null); // the plan whose conflicts the user has accepted
+  const [allowed, setAllowed] = useState(null); // the plan whose invalid values the user has accepted
   const task = useTask();
   const changes = plan?.changes ?? [];
   const owners = [
@@ -35,6 +36,7 @@ export function Review({ title, request, first, action, said, note = '', command
     useOwner(request.operation === 'move' ? request.prefix : ''),
   ];
   const saving = usePlanSaving(request, plan);
+  const isInvalid = plan?.invalid && !saving.folder; // a release asks after the server has rejected it
   const hint = changes.length > 1 ? 'Select one to see its difference. ' : '';
   const reason = failure => (failure.name === 'AbortError' ? 'Stopped.' : explain(failure));
   const run = async () => {
@@ -90,6 +92,12 @@ export function Review({ title, request, first, action, said, note = '', command
           Overwrite {count(plan.conflicts, 'marked key')}
         </label>
       )}
+      {isInvalid && (
+        <label class="check">
+          <input type="checkbox" checked={allowed === plan} onChange={e => setAllowed(e.target.checked && plan)} />
+          Write the invalid values
+        </label>
+      )}
       <p class="error" role="alert">
         {problem}
       </p>
@@ -97,7 +105,7 @@ export function Review({ title, request, first, action, said, note = '', command
       <Progress task={task} />
       <div class="choices">
         <small>
-          {plan?.owned > 0 && `${count(plan.owned, 'key')} with a lease skipped: running programs own them. `}
+          {plan?.owned > 0 && `${count(plan.owned, 'key')} with a lease or TTL skipped: running programs own them. `}
           {plan?.steps.length > 1
             ? `This needs ${number(plan.steps.length)} transactions, so readers can see a partial change.`
             : 'Nothing is written if one of these keys changes meanwhile.'}
@@ -114,6 +122,7 @@ export function Review({ title, request, first, action, said, note = '', command
             !saving.ready ||
             !plan?.steps.length ||
             task.busy ||
+            (isInvalid && allowed !== plan) ||
             (plan.conflicts > 0 && confirmed !== plan)
           }
           onClick={run}

@@ -10,6 +10,7 @@ import { StagePicker, useForecast } from './stagepicker.jsx';
 
 /** @typedef {import('./stagepicker.jsx').Staging} Staging */
 /** @typedef {import('./released.jsx').Owner} Owner */
+/** @typedef {{ bypass?: boolean, allowInvalid?: boolean, consents?: boolean, repeats?: boolean }} Decision */
 /** @typedef {ReturnType<typeof useRelease>} Saving */
 
 /**
@@ -67,8 +68,10 @@ function useRelease(key, change, { isFinal = true, suits = () => true, staged = 
   /** @type {Staging | undefined} */
   const staging = typed?.folder === folder ? typed : inherited;
   const stages = (folder && staging?.stages.trim()) || '';
-  const hasFailures = list.value?.releases.some(r => r.status === 'failed');
-  const forecast = useForecast(isFinal && (stages || hasFailures) ? readable : '', stages, change);
+  // A failed rollout of another folder becomes known when the server rejects the release.
+  const mayHaveFailed = list.value?.releases.some(r => r.status === 'failed') || attempt.wasRejected;
+  const forecast = useForecast(isFinal && (stages || mayHaveFailed) ? readable : '', stages, change);
+  const repeated = forecast.isCurrent ? forecast.failure : undefined;
 
   /**
    * Publishes the release, and shows its result.
@@ -78,7 +81,7 @@ function useRelease(key, change, { isFinal = true, suits = () => true, staged = 
     const query = {
       prefix: folder,
       validate: !attempt.allowInvalid,
-      stages: stages || (list.value?.stages && 'none'), // otherwise stages that were set meanwhile apply
+      stages: stages || (list.value?.stages || attempt.repeats ? 'none' : ''), // otherwise stages that were set meanwhile apply
       tolerate: stages && staging?.tolerate.trim(),
     };
     setLast({ ...attempt, failure: null });
@@ -89,7 +92,7 @@ function useRelease(key, change, { isFinal = true, suits = () => true, staged = 
       else notify(`Saved as release ${added.number}`);
     } catch (failure) {
       await list.reload();
-      setLast({ ...attempt, change, failure, wasStaged: !!stages });
+      setLast({ ...attempt, change, failure, wasStaged: !!stages, wasRejected: attempt.wasRejected || failure.status === 409 });
     }
   };
 
@@ -108,16 +111,20 @@ function useRelease(key, change, { isFinal = true, suits = () => true, staged = 
     forecast,
     release,
     failure,
+    repeated,
     bypassed,
     setStaging: (/** @type {Partial<Staging>} */ next) => setTyped({ ...staging, ...next, folder }),
     isFirst: list.value?.releases.length === 0,
     lookupError: owner?.error ?? list.error,
-    ready: isKnown && (folder ? message.trim() !== '' : !bypassed.length || !!attempt.consents),
-    mayBypass: !!failure && !failure.uncertain && !failure.field && isBlocked,
+    ready:
+      isKnown &&
+      (!repeated || !!attempt.repeats) &&
+      (folder ? message.trim() !== '' : !bypassed.length || !!attempt.consents),
+    mayBypass: !!failure && !failure.uncertain && !failure.field && isBlocked && !repeated,
     allowsInvalid: !!attempt.allowInvalid,
     consents: !!attempt.consents,
-    decide: (/** @type {{ bypass?: boolean, allowInvalid?: boolean, consents?: boolean }} */ decision) =>
-      setLast({ change, ...decision }),
+    repeats: !!attempt.repeats,
+    decide: (/** @type {Decision} */ decision) => setLast({ ...attempt, change, failure: null, ...decision }),
   };
 }
 
@@ -134,12 +141,7 @@ export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
       </p>
     )}
     {saving.failure && <Rejection saving={saving} />}
-    {saving.forecast.isCurrent && saving.forecast.failure && (
-      <p class="error banner" role="alert">
-        These changes have failed in the rollout of release {saving.forecast.failure.release}:{' '}
-        <Text text={saving.forecast.failure.reason} />
-      </p>
-    )}
+    {saving.repeated && <FailedBefore saving={saving} />}
     {saving.folder ? (
       <ReleaseFields saving={saving} focus={focus} />
     ) : (
@@ -155,6 +157,20 @@ export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
         <Text text={`Bypass the stages of ${saving.bypassed.join(', ')}`} />
       </label>
     )}
+  </>
+);
+
+/** @param {{ saving: Saving }} props */
+const FailedBefore = ({ saving: { repeated, repeats, decide } }) => (
+  <>
+    <p class="error banner" role="alert">
+      These changes have failed in the rollout of release {repeated.release} of <FolderLink folder={repeated.folder} />:{' '}
+      <Text text={repeated.reason} />
+    </p>
+    <label class="check banner warn">
+      <input type="checkbox" checked={repeats} onChange={e => decide({ repeats: e.target.checked })} />
+      Write them to all machines at once
+    </label>
   </>
 );
 

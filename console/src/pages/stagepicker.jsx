@@ -15,7 +15,7 @@ import { Promotion, Stage, Stages } from './course.jsx';
  * @property {StageCourse[]} [course]
  * @property {StageCourse} [others]
  * @property {string[]} [tags]
- * @property {{ release: number, reason: string }} [failure]
+ * @property {{ folder: string, release: number, reason: string }} [failure]
  * @property {any} [error]
  * @property {boolean} isCurrent false while it is that of an earlier choice
  */

@@ -31,7 +31,7 @@ func TestRestorePrefix_Asks(t *testing.T) {
 		var out bytes.Buffer
 		asked := make(chan struct{}, 1)
 		root := New("kvorum")
-		root.SetArgs([]string{"restore-prefix", "/config/", "--at=2", "--endpoints=" + s.ClientURLs()[0]})
+		root.SetArgs([]string{"restore-prefix", "/config/", "--at=2", "--show-values", "--endpoints=" + s.ClientURLs()[0]})
 		root.SetIn(program)
 		root.SetOut(&out)
 		root.SetErr(question(asked))

@@ -101,7 +101,7 @@ type Selection struct {
 type PlanRequest struct {
 	Selection
 	Operation string `json:"operation" enum:"apply,put,copy,move,delete,restore" required:"true"`
-	Force     bool   `json:"force" doc:"Return the steps despite conflicts."`
+	Force     bool   `json:"force" doc:"Return the steps despite conflicts and invalid values."`
 
 	To       []byte `json:"to" doc:"Replaces the prefix in a copy or move."`
 	At       int64  `json:"at" doc:"The revision to restore."`
@@ -127,6 +127,8 @@ type Plan struct {
 	Changes   []PlannedChange `json:"changes" doc:"The first 500 changes."`
 	Leases    []PlannedLease  `json:"leases" doc:"Requests for /v3/lease/grant, to be sent before the steps."`
 	Steps     []PlannedStep   `json:"steps"`
+
+	Invalid bool `json:"invalid,omitempty" doc:"A .json, .yaml or .toml value does not parse, so there are no steps without force."`
 
 	Staged       []string `json:"staged,omitempty" doc:"The folders whose stages cover a changed key. The steps bypass those stages."`
 	PartlyStaged bool     `json:"partly_staged,omitempty" doc:"Stages cover only some of the changed keys."`

@@ -188,13 +188,3 @@ func (f Folder) ValuesOf(ctx context.Context, all Blobs, m Manifest) (map[string
 	}
 	return values, nil
 }
-
-// Includes reports whether a manifest of changes has all those of another.
-func (m Manifest) Includes(other Manifest) bool {
-	for name, value := range other {
-		if own, ok := m[name]; !ok || own != value {
-			return false
-		}
-	}
-	return true
-}

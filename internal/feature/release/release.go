@@ -57,6 +57,8 @@
 //	RO10: a manual stage passes only by an approval of that stage of that rollout, and a round that follows it.
 //	RO11: unless its caller chooses stages or none, a change is rolled out in the folder's own stages, and one that the
 //	     stages of another folder cover is rejected. Skipping stages creates no exemption (publisher/coverage.go). A rollback is immediate.
+//	RO12: unless its caller chooses none, a change without stages is rejected if it repeats a failed rollout of any folder
+//	     (publisher/failure.go).
 //
 // docs/decisions/0031-releases.md derives the times.
 package release

@@ -86,6 +86,9 @@ func checkFields(t testing.TB, where string, value any, schema node) {
 	if schema == nil {
 		t.Fatalf("%s is not described", where)
 	}
+	if len(schema) == 1 && schema["description"] != nil { // any JSON
+		return
+	}
 	switch value := value.(type) {
 	case []any:
 		for _, item := range value {

@@ -57,7 +57,7 @@ A document is ` + fileformat.Documents.Titles("or") + `, or the output of "consu
 
 On a terminal, the command asks before it writes. Keys that the document does not have stay,
 unless --prune is given. If the document is an export, and one of these keys has changed in the
-store since then, nothing is written without --force.
+store since then, nothing is written without --force. A .json, .yaml or .toml value must parse.
 
 --message records the result as a numbered release, which "release rollback" can undo at any time.
 With --stages, the machines that run "sync --report" receive it in stages before the folder is
@@ -65,7 +65,10 @@ written. If one of them fails, all return to the current release. In a subfolder
 releases of its own, a release writes only what has changed in the document since the last one.
 
 If "release stages" has given the folder stages of its own, each change is such a release, unless
-you add --stages none.`,
+you add --stages none. That flag is also required to write changes at once whose rollout has failed.
+
+Values may be secrets. Unless the output is a terminal, or you add --dry-run or --show-values, the
+command hides them, together with the output of --check and the errors of machines.`,
 		Example: `
 {{program}} export /config/ config.yaml && vi config.yaml
 {{program}} apply config.yaml /config/
@@ -114,7 +117,7 @@ you add --stages none.`,
 	}
 	fs := cmd.Flags()
 	flags.input.register(cmd)
-	fs.BoolVar(&flags.prune, "prune", false, "delete the keys that the document does not have")
+	fs.BoolVar(&flags.prune, "prune", false, "delete the keys that the document does not have, except those with a lease or TTL")
 	fs.BoolVar(&flags.allKeys, "all-keys", false, `with --prune: allow the folder "", which is every key outside /kvorum/`)
 	fs.BoolVar(&flags.force, "force", false, "write even if keys were changed in the store since the export")
 	fs.BoolVar(&flags.dryRun, "dry-run", false, "show the difference, and change nothing")
@@ -123,7 +126,7 @@ you add --stages none.`,
 	fs.BoolVar(&flags.trim, "trim", false, "remove a trailing newline from each value, unless the stored value has one")
 	registerSkipTTL(fs, &flags.skipTTL)
 	registerFull(fs, &flags.full)
-	flags.input.hider.register(fs)
+	flags.input.hider.registerForWrite(cmd, &flags.dryRun)
 	fs.StringVar(&flags.check, "check", "", "shell command that must accept the proposed files, in the directory {{.src}}")
 	flags.wait.register(cmd, 2)
 	flags.release.register(fs)
@@ -213,8 +216,8 @@ func apply(
 		}
 		return publish(ctx, a, cmd, s, p, flags.proposal(target, merged), flags.input.hider, r)
 	}
-	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
-		return 0, staleError(stale, prefix, planned.Base)
+	if err := checkConflicts(planned, prefix); err != nil && !flags.force {
+		return 0, err
 	}
 	if err := flags.checkStages(ctx, cmd, s, p, flags.proposal(target, merged)); err != nil {
 		return 0, err
@@ -318,7 +321,7 @@ func (f applyFlags) proposal(target plan.Target, m publisher.Merged) publisher.P
 func (f applyFlags) updateSource(
 	cmd *cobra.Command, p *printer.Printer, doc folder.Document, planned *plan.Applied, now plan.Target,
 ) error {
-	if planned.Base == 0 || f.source == "-" {
+	if planned.Base == 0 || isStream(f.source) {
 		return nil
 	}
 	if doc.UTF16 || f.input.options.Document != 0 {
@@ -368,6 +371,9 @@ func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.A
 		p.Linef("%s %s that the document does not have: --prune deletes them.",
 			printer.Plural(planned.Kept, "key", "keys"), below(prefix))
 	}
+	if planned.Unread > 0 && f.prune {
+		p.Linef("%s of skipped files: not deleted.", printer.Plural(planned.Unread, "key", "keys"))
+	}
 	if leased := planned.Owned - planned.Expiring; leased > 0 {
 		p.Linef("%s with a lease: not deleted, since running programs own them.", printer.Plural(leased, "key", "keys"))
 	}
@@ -396,7 +402,7 @@ func registerSkipTTL(fs *pflag.FlagSet, skip *bool) {
 	fs.BoolVar(skip, "skip-ttl", false, "skip keys with a TTL of the v2 API, which running programs may own")
 }
 
-// showExpiring reports the keys that a plan skips because of --skip-ttl.
+// showExpiring reports the keys that a plan skips because of their TTL.
 func showExpiring(p *printer.Printer, keys int) {
 	if keys > 0 {
 		p.Linef("%s with a TTL: not changed, since running programs own them.", printer.Plural(keys, "key", "keys"))
@@ -443,23 +449,4 @@ func describeChanges(changes []plan.Change) string {
 		return "delete " + printer.Plural(deletions, "key", "keys")
 	}
 	return fmt.Sprintf("change %s and delete %d", printer.Plural(puts, "key", "keys"), deletions)
-}
-
-// staleError reports the keys that were changed in the store since the revision of an export.
-func staleError(changed []string, prefix string, revision int64) error {
-	for i := range changed {
-		changed[i] = changed[i][len(prefix):]
-	}
-	slices.Sort(changed)
-	shown := folder.PrintableLine(strings.Join(changed[:min(len(changed), 10)], ", "))
-	if len(changed) > 10 {
-		shown += ", …"
-	}
-	return &exit.Failure{
-		Code: exit.Error,
-		Err: fmt.Errorf("%s in the store since the export of revision %d: %s",
-			printer.Plural(len(changed), "key was changed", "keys were changed"), revision, shown),
-		Hint: "Export to another file or directory and repeat your changes there, or add --force to overwrite the stored values.\n" +
-			"An undo or rollback counts as a change: if the difference above is what you intend, --force is safe.",
-	}
 }

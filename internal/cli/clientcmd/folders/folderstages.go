@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release"
+	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/feature/release/publisher"
 	"github.com/kvorum/kvorum/internal/system/shell"
@@ -169,6 +170,11 @@ func (f *releaseFlags) inherit(ctx context.Context, s *cli.Session, prefix, sour
 	if f.inherited.IsZero() {
 		return f.withoutStages
 	}
+	if f.hasObserve {
+		if f.inherited, err = f.inherited.Observing(f.observe); err != nil {
+			return err
+		}
+	}
 	stages, tolerance, err := f.inherited.Parse()
 	f.stages = stages
 	if f.tolerate == "" {
@@ -201,14 +207,32 @@ func (f applyFlags) checkStages(ctx context.Context, cmd *cobra.Command, s *cli.
 	if len(r.stages) > 0 {
 		return nil
 	}
-	switch failure, err := r.folder.FindFailure(ctx, proposal.Changes); {
+	return f.checkFailure(ctx, cmd, proposal.Changes)
+}
+
+// checkFailure rejects changes without stages that have failed in a rollout. With --stages none, it only warns.
+func (f applyFlags) checkFailure(ctx context.Context, cmd *cobra.Command, changes []plan.Change) error {
+	failure, err := f.release.folder.FindFailure(ctx, changes)
+	switch {
 	case err != nil:
-		warnf(cmd, "it is not known whether a rollout of these changes has failed: %v.", err)
+		err = fmt.Errorf("it is not known whether a rollout of these changes has failed: %w", err)
 	case failure != nil:
-		warnf(cmd, "these changes have failed in the rollout of release %d: %s. Without stages, they reach all machines at once.",
-			failure.Release, f.input.hider.failureReason(failure))
+		err = fmt.Errorf("%s: %s", failure.Summary(), folder.PrintableLine(f.input.hider.failureReason(failure)))
+	default:
+		return nil
 	}
-	return nil
+	if f.release.hasChosen {
+		warnf(cmd, "%v. Without stages, they reach all machines at once.", err)
+		return nil
+	}
+	if failure == nil { // Connect explains it
+		return err
+	}
+	return &exit.Failure{
+		Code: exit.Error, Err: err,
+		Hint: "Nothing was changed. Correct the changes, or try them again with --message and --stages.\n" +
+			"To write them to all machines at once, add --stages none.",
+	}
 }
 
 func (f applyFlags) checkBypass(ctx context.Context, s *cli.Session, proposal publisher.Proposal) error {

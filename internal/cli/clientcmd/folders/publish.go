@@ -37,6 +37,7 @@ type releaseFlags struct {
 	stages        []publisher.Stage
 	tolerance     publisher.Tolerance
 	hasChosen     bool  // --stages is given
+	hasObserve    bool  // --observe is given
 	withoutStages error // about a flag that is valid only if the folder has stages of its own
 
 	// Set by inherit.
@@ -50,7 +51,7 @@ func (f *releaseFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.stageList, "stages", "",
 		"roll the release out in stages, such as 1,25%,100%, tag=canary:5m,100%, machine=web1:manual,100% or none (default: the folder's own)")
 	registerStageOptions(fs, &f.observe, &f.tolerate)
-	fs.BoolVar(&f.allowInvalid, "allow-invalid", false, "release .json, .yaml and .toml values that do not parse")
+	fs.BoolVar(&f.allowInvalid, "allow-invalid", false, "write .json, .yaml and .toml values that do not parse")
 	fs.BoolVar(&f.elsewhere, "retry-elsewhere", false, "try changes that have just failed on other machines, if theirs are gone")
 }
 
@@ -60,7 +61,7 @@ func registerStageOptions(fs *pflag.FlagSet, observe *time.Duration, tolerate *s
 }
 
 func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
-	f.hasChosen = fs.Changed("stages")
+	f.hasChosen, f.hasObserve = fs.Changed("stages"), fs.Changed("observe")
 	isGiven := func(flag string) bool {
 		return fs.Changed(flag) && (flag != "stages" || f.stageList != publisher.NoStages)
 	}
@@ -68,8 +69,7 @@ func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 		flag, required string
 		isInheritable  bool // the folder's own stages replace the required flag
 	}{
-		{"stages", "message", false}, {"allow-invalid", "message", true}, {"observe", "stages", false},
-		{"retry-elsewhere", "stages", true}, {"tolerate", "stages", true},
+		{"stages", "message", false}, {"observe", "stages", true}, {"retry-elsewhere", "stages", true}, {"tolerate", "stages", true},
 	} {
 		if !isGiven(rule.flag) || isGiven(rule.required) {
 			continue
@@ -86,10 +86,10 @@ func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 		}
 	}
 	switch {
-	case !fs.Changed("message"):
-		return nil
 	case f.observe < 0:
 		return exit.BadArgsf("--observe must not be negative")
+	case !fs.Changed("message"):
+		return nil
 	case isGiven("stages"):
 		f.stages, err = publisher.ParseStages(f.stageList, f.observe)
 	}
@@ -99,9 +99,9 @@ func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 	return nil
 }
 
-// checkSyntax rejects a release with a new value that does not parse.
+// checkSyntax rejects a new value that does not parse.
 func (f releaseFlags) checkSyntax(malformed []plan.Malformed) error {
-	if f.message == "" || f.allowInvalid || len(malformed) == 0 {
+	if f.allowInvalid || len(malformed) == 0 {
 		return nil
 	}
 	return &exit.Failure{

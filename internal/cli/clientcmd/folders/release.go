@@ -332,7 +332,7 @@ Without any, show the edits that were made after the current release. With -w js
 			return nil
 		}),
 	}
-	h.register(cmd.Flags())
+	h.register(cmd)
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with 8 if there is a difference")
 	return cmd
 }

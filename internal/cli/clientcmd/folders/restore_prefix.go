@@ -24,6 +24,7 @@ import (
 type restoreFlags struct {
 	at, until       history.RevisionFlag
 	dryRun, skipTTL bool
+	hider           hider
 	wait            waitFlag
 	confirmation    cli.Confirmation
 	allKeys         cli.AllKeys
@@ -92,6 +93,7 @@ they exceed the limits of a transaction.`,
 	flags.at.Register(cmd.Flags(), "at", "state to restore")
 	flags.until.Register(cmd.Flags(), "until", "skip keys that were changed after this state")
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
+	flags.hider.registerForWrite(cmd, &flags.dryRun)
 	flags.confirmation.Register(cmd)
 	flags.allKeys.Register(a, cmd.Flags())
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
@@ -198,7 +200,9 @@ func restorePrefix(
 	cli.SetResult(cmd, result)
 	for i, change := range all {
 		if d := details[change.Key]; flags.dryRun || (ask && i < shownMax) {
-			diff(p, change.Key, d.To, d.From)
+			if !flags.hider.values(func() { diff(p, change.Key, d.To, d.From) }) {
+				showChange(p, change, "", flags.hider)
+			}
 		}
 	}
 	defer showExpiring(p, planned.Expiring)

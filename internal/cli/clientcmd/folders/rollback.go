@@ -28,9 +28,11 @@ func rollbackSubcommand(a *cli.App) *cobra.Command {
 		Use:   "rollback <folder> [release]",
 		Short: "Restore an earlier release, by default the one before the current one",
 		Long: `Give a folder the content of an earlier release, and record that as a new release. Keys that were
-added since are deleted, except those with a lease. Edits that were made outside a release are first
+added since are deleted, except those with a lease or TTL. Edits that were made outside a release are first
 saved as a release of their own. In a subfolder that has releases of its own, only the writes of
-this folder's releases are undone. On a terminal, the command asks before it writes.`,
+this folder's releases are undone. On a terminal, the command asks before it writes.
+
+The number is required after such edits, and if the current release is itself a rollback.`,
 		Example: `
 {{program}} release rollback /config/ --wait
 {{program}} release rollback /config/ 12 --message "The new pool is too small"`,
@@ -58,7 +60,7 @@ this folder's releases are undone. On a terminal, the command asks before it wri
 	fs.StringVarP(&flags.message, "message", "m", "", "message of the new release")
 	fs.BoolVar(&flags.dryRun, "dry-run", false, "show the difference, and change nothing")
 	registerFull(fs, &flags.full)
-	flags.hider.register(fs)
+	flags.hider.registerForWrite(cmd, &flags.dryRun)
 	flags.confirmation.Register(cmd)
 	flags.wait.register(cmd, 1)
 	return cli.Narrated(cmd)

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/feature/release/fileformat"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
+	"github.com/kvorum/kvorum/internal/system/fileio"
 	"github.com/kvorum/kvorum/internal/system/shell"
 )
 
@@ -109,9 +110,14 @@ func readDocument(
 ) (folder.Document, error) {
 	text, err := tty.UntilInterrupted(cmd, func() ([]byte, error) {
 		if source == "-" {
-			return io.ReadAll(cmd.InOrStdin())
+			return readAll(cmd.InOrStdin())
 		}
-		return os.ReadFile(source)
+		file, err := os.Open(source)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		return readAll(file)
 	})
 	if err != nil {
 		return folder.Document{}, err
@@ -128,6 +134,28 @@ func readDocument(
 		format = folder.GuessFormat(text)
 	}
 	return folder.Parse(text, format, flags.options)
+}
+
+// streamBytesMax limits a document whose size is not known in advance, because it has to be held in memory until its end.
+const streamBytesMax = 64 << 20
+
+// readAll reads a document, unless it exceeds its limit.
+func readAll(r io.Reader) ([]byte, error) {
+	limit, remedy := int64(streamBytesMax), " for a pipe; save it as a file"
+	if _, isRegular := fileio.RegularSize(r); isRegular {
+		limit, remedy = folder.InputBytesMax, "; apply it in parts"
+	}
+	text, err := fileio.ReadAll(r, limit)
+	if errors.Is(err, fileio.ErrTooLarge) {
+		err = fmt.Errorf("%w%s", err, remedy)
+	}
+	return text, err
+}
+
+// isStream reports whether a source can be read only once.
+func isStream(source string) bool {
+	info, err := os.Stat(source)
+	return source == "-" || (err == nil && !info.IsDir() && !info.Mode().IsRegular())
 }
 
 func showWarnings(cmd *cobra.Command, warnings []string) {

@@ -128,6 +128,9 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 				if err != nil {
 					return err
 				}
+				if a.Called != cli.Etcdctl {
+					defer noteBypassedStages(ctx, cmd, s, args[0])
+				}
 				return a.Print(cmd, putOutput((*pb.PutResponse)(r.Put())))
 			}, cli.Needs(needs...)))
 		},

@@ -37,8 +37,8 @@ func printPrefixSteps(w io.Writer, prefix, dataDir string) {
 
 3. Preview the change in the cluster, and apply it. --prune deletes the keys that were added since:
 
-  kvorum apply old.yaml %[1]s --prune --dry-run
-  kvorum apply old.yaml %[1]s --prune
+  kvorum apply old.yaml %[1]s --prune --stages none --dry-run
+  kvorum apply old.yaml %[1]s --prune --stages none
 
 4. Stop the temporary server, and delete old.yaml and %[2]s, which holds the whole store unencrypted.
 `, shell.Quote(prefix), shell.Quote(dataDir), procedure.CopyURL, start.Text, start.Command)

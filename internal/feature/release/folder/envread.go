@@ -52,7 +52,7 @@ func (d *Document) readEnvComment(comment string, notes *envNotes) error {
 	} else if quoted, found := strings.CutPrefix(comment, envKey); found && strings.HasPrefix(quoted, `"`) {
 		key, err := strconv.Unquote(quoted)
 		if err != nil {
-			return fmt.Errorf("expected the name of a key in quotes, got %s", quoted)
+			return fmt.Errorf("expected the name of a key in quotes, got %q", quoted)
 		}
 		notes.key = &key
 	} else if number, found := strings.CutPrefix(comment, envRevision); found {

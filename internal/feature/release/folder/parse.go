@@ -31,6 +31,18 @@ type Document struct {
 
 	lists map[string]bool // the names whose value is a list
 	empty map[string]bool // the keys that stand for an empty mapping
+
+	skipped map[string]bool // the names of the files and directories that were not read
+}
+
+// Skips reports whether a name belongs to a file or directory that exists, but was not read.
+func (d Document) Skips(name string) bool {
+	for i := range len(name) {
+		if name[i] == '/' && d.skipped[name[:i]] {
+			return true
+		}
+	}
+	return d.skipped[name]
 }
 
 // exportTitle matches the first line of a YAML or .env export.
@@ -161,7 +173,7 @@ func withPasteHint(err error, text []byte) error {
 // ParseDirectory reads the files below a directory, and warns of files that look like the backups of an editor.
 func ParseDirectory(dir string, dotfiles bool) (Document, error) {
 	f, skipped, err := readFiles(dir, dotfiles)
-	d := Document{Folder: f, Origin: PrintableLine(f.Prefix)}
+	d := Document{Folder: f, Origin: PrintableLine(f.Prefix), skipped: map[string]bool{}}
 	for _, name := range f.Names() {
 		if original, found := strings.CutSuffix(name, "~"); found {
 			if _, exists := f.Keys[original]; exists {
@@ -170,6 +182,9 @@ func ParseDirectory(dir string, dotfiles bool) (Document, error) {
 		}
 	}
 	for _, file := range skipped { // all of them, regardless of warningsMax
+		if name, err := keyOf(file); err == nil { // otherwise no key has that file
+			d.skipped[name] = true
+		}
 		reason := "a dot: add --dotfiles to include it"
 		if isSkipped(path.Base(file), true) {
 			reason = "two dots"

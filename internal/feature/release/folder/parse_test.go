@@ -118,7 +118,7 @@ func TestParse_RejectsAmbiguousFiles(t *testing.T) {
 		{fileformat.YAML, Options{}, `a: "\q"`, "line 1: found unknown escape"},
 		{fileformat.Env, Options{}, "# kvorum export /a/\n# revision: 3f\n", `line 2: revision "3f"`},
 		{fileformat.Properties, Options{Document: 2}, "#---\na=1\n#---\n", "there is no document 2"},
-		{fileformat.YAML, Options{}, "a: &a\n  b: *a\n", "line 2: the alias *a is inside"},
+		{fileformat.YAML, Options{}, "a: &a\n  b: *a\n", "line 2: the alias \"a\" is inside"},
 		{fileformat.YAML, Options{}, "a:\n  <<: 1\n", "line 2: the value of <<"},
 		{fileformat.YAML, Options{}, "a:\n  <<: {b: 1}\n  <<: {b: 2}\n", "line 3: << is given twice"},
 		{fileformat.YAML, Options{}, "a: 1\n---\na: 2\n", "line 2: a second document begins here: choose one with --document (1 to 2)"},

@@ -107,9 +107,9 @@ func (c *yamlConverter) convert(y *yaml.Node) (*node, error) {
 		case !seen && y.Alias.Kind == yaml.ScalarNode: // the anchor is on a name
 			return c.convert(y.Alias)
 		case !seen:
-			return nil, fmt.Errorf("line %d: the alias *%s refers to another document", y.Line, y.Value)
+			return nil, fmt.Errorf("line %d: the alias %.80q refers to another document", y.Line, y.Value)
 		case n == nil:
-			return nil, fmt.Errorf("line %d: the alias *%s is inside the value that it refers to", y.Line, y.Value)
+			return nil, fmt.Errorf("line %d: the alias %.80q is inside the value that it refers to", y.Line, y.Value)
 		}
 		return n, nil
 	}

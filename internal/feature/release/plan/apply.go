@@ -37,6 +37,7 @@ type ApplyOptions struct {
 type Applied struct {
 	Plan
 	Kept     int // stored keys that the document does not have, and that stay
+	Unread   int // stored keys that stay because their files were skipped
 	Newlines int // values that differ only by a final newline
 
 	// LeftOutDiffers is true if the document differs from the folder within ApplyOptions.Without.
@@ -65,7 +66,8 @@ const malformedMax = 10
 
 // Apply plans the changes that make a folder equal to a document. With Trim, it modifies the values in doc.
 //
-// Keys with a lease are never deleted, and keep their lease when they are written.
+// Keys with a lease or a TTL are never deleted, nor are those of the files that the document has skipped. A key keeps its lease
+// when it is written.
 //
 // An empty mapping says only that its name exists. It creates an empty key unless that name remains in use as a key or
 // as a folder, and it empties a stored value only with Prune.
@@ -73,7 +75,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 	p := &Applied{Leases: map[int64]int64{}}
 	p.Base = p.base(doc, t)
 	var deletions []Change
-	var written, deleted tally // keys with a TTL
+	var written tally // keys with a TTL
 	var internal tally
 	occupied := map[string]bool{} // the keys of empty mappings that have other keys below them
 	unvisited := len(doc.Keys)
@@ -93,12 +95,13 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 			internal.addIf(!kept && !equal, t.Prefix+name)
 		case o.Without.Contain(name) && !o.Except[name]:
 			p.LeftOutDiffers = p.LeftOutDiffers || !(kept || equal)
+		case surplus && doc.Skips(name):
+			p.Unread++
 		case kept:
 			p.Kept++
-		case surplus && (spared || stored.Lease != 0):
-			p.skip(spared)
+		case surplus && stored.Owned():
+			p.skip(stored.Expires)
 		case !inDoc.Exists():
-			deleted.addIf(stored.Expires, stored.Name)
 			deletions = append(deletions, remove(stored))
 			return
 		case equal && (want.Lease == 0 || stored.Lease != 0):
@@ -122,7 +125,6 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 	})
 	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return c.Revision == 0 && occupied[c.Key] })
 	p.warnAbout(written, losesTTL)
-	p.warnAbout(deleted, deletesTTL)
 	p.warnAbout(internal, sparesInternal)
 	if err == nil && !o.Force {
 		err = p.markDeleted(t)
@@ -198,32 +200,26 @@ func (t Target) wasEmpty(revision int64) bool {
 	return true
 }
 
-// markDeleted marks the writes of keys that existed at the time of the export and were deleted since. The changes
-// must be sorted.
+// markDeleted marks the writes of keys that existed at the time of the export and were deleted since. After a
+// compaction, that may be true of any key that it creates. The changes must be sorted.
 func (p *Applied) markDeleted(t Target) error {
-	created := 0
-	for i := range p.Changes {
-		if p.Changes[i].Revision == 0 {
-			created++
-		}
-	}
-	if created == 0 || p.Base == 0 || p.Base == t.Revision {
+	creates := func(c Change) bool { return c.Revision == 0 }
+	if !slices.ContainsFunc(p.Changes, creates) || p.Base == 0 || p.Base == t.Revision {
 		return nil
 	}
 	for old, err := range t.KeysAt(p.Base) {
 		if errors.Is(err, ErrCompacted) {
-			keys := "keys"
-			if created == 1 {
-				keys = "key"
+			for i, c := range p.Changes {
+				if creates(c) {
+					p.Changes[i].Conflict = Unchecked
+				}
 			}
-			p.warnf("revision %d is compacted, so keys that were deleted since the export cannot be told from new "+
-				"ones: %d %s would be created", p.Base, created, keys)
 			return nil
 		} else if err != nil {
 			return err
 		}
 		byKey := func(c Change, key string) int { return strings.Compare(c.Key, key) }
-		if i, found := slices.BinarySearchFunc(p.Changes, old.Name, byKey); found && p.Changes[i].Revision == 0 {
+		if i, found := slices.BinarySearchFunc(p.Changes, old.Name, byKey); found && creates(p.Changes[i]) {
 			p.Changes[i].Conflict = Stale
 		}
 	}

@@ -51,8 +51,8 @@ func TestApply(t *testing.T) {
 
 		{name: "writes a TTL", doc: "{a: 2, b: 2, c: 1}", stored: "a=1@ttl b=1@ttl c=1@ttl",
 			want: outcome{changes: "c/a=2 c/b=2", warnings: []string{losesTTL + ": c/a and 1 more"}}},
-		{name: "prunes a TTL", doc: "a: 1", stored: "a=1 t=1@ttl", options: prune,
-			want: outcome{changes: "-c/t", warnings: []string{deletesTTL + ": c/t"}}},
+		{name: "prunes no TTL", doc: "a: 1", stored: "a=1 t=1@ttl", options: prune,
+			want: outcome{owned: 1, expiring: 1}},
 		{name: "skips TTLs", doc: "{a: 2, b: 1}", stored: "a=1@ttl b=1@ttl l=1@lease t=1@ttl", options: skip,
 			want: outcome{owned: 3, expiring: 2}},
 
@@ -84,7 +84,7 @@ func TestApply(t *testing.T) {
 		{name: "force reads no history", doc: "{revision: 6, keys: {a: 1}}", earlier: "a=", base: 6,
 			options: ApplyOptions{Force: true}, want: outcome{changes: "+c/a=1"}},
 		{name: "compacted", doc: "{revision: 6, keys: {a: 1}}", earlier: "compacted", base: 6,
-			want: outcome{changes: "+c/a=1", warnings: []string{"1 key would be created"}}},
+			want: outcome{changes: "+c/a=1!unchecked"}},
 		{name: "another folder", doc: "# kvorum export d/\n{revision: 6, keys: {a: 2}}", stored: "a=1#7",
 			want: outcome{changes: "c/a=2", warnings: []string{"an export of d/"}}},
 		{name: "a folder that was empty", doc: "{revision: 6, keys: {a: 2}}", stored: "a=1#7",

@@ -53,12 +53,13 @@ type Conflict uint8
 
 // The conflicts.
 const (
-	None    Conflict = iota
-	Stale            // the key was changed or deleted since the export
-	Differs          // the destination has another value
+	None      Conflict = iota
+	Stale              // the key was changed or deleted since the export
+	Differs            // the destination has another value
+	Unchecked          // the key does not exist, and the history no longer shows whether it was deleted since the export
 )
 
-func (c Conflict) String() string { return [...]string{"", "stale", "differs"}[c] }
+func (c Conflict) String() string { return [...]string{"", "stale", "differs", "unchecked"}[c] }
 
 // Change writes or deletes one key.
 type Change struct {
@@ -92,7 +93,7 @@ type Plan struct {
 type TTLs bool
 
 const (
-	// ChangeTTLs writes and deletes these keys like any others, and warns.
+	// ChangeTTLs writes and moves these keys like any others, and warns.
 	ChangeTTLs TTLs = false
 	// SkipTTLs leaves them unchanged.
 	SkipTTLs TTLs = true
@@ -125,7 +126,6 @@ func (t *tally) addIf(applies bool, key string) {
 // The warnings about keys that running programs own.
 const (
 	losesTTL   = "a write removes the TTL of a key, so it may no longer expire"
-	deletesTTL = "keys with a TTL are deleted, although running programs may own them"
 	losesLease = "a copy removes or replaces the lease of its destination"
 )
 

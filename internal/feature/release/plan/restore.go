@@ -22,7 +22,7 @@ type Restored struct {
 
 // Restore plans to undo differences. later lists the keys that have changed since the second revision of undo, and is
 // nil if that is the current one. Keys that had a lease at either revision are skipped: a restore would revive an
-// expired lock permanently, or delete a live one.
+// expired lock permanently, or delete a live one. Nor does it delete a key with a TTL.
 //
 // prefix is that of the restored folder. For keys that the user has named one by one, it is InternalPrefix.
 func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, error) {
@@ -36,7 +36,7 @@ func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, erro
 		}
 	}
 	p := &Restored{}
-	var written, deleted tally // keys with a TTL
+	var written tally // keys with a TTL
 	var internal tally
 	for d, err := range undo {
 		expires := d.From.Expires || d.To.Expires
@@ -55,13 +55,13 @@ func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, erro
 		case d.From.Exists():
 			written.addIf(expires, d.Name)
 			p.Changes = append(p.Changes, put(d.Name, d.From.Value, d.To))
+		case expires:
+			p.skip(true)
 		default:
-			deleted.addIf(expires, d.Name)
 			p.Changes = append(p.Changes, remove(d.To))
 		}
 	}
 	p.warnAbout(written, losesTTL)
-	p.warnAbout(deleted, deletesTTL)
 	p.warnAbout(internal, sparesInternal)
 	return p, nil
 }

@@ -30,7 +30,7 @@ func TestRestore(t *testing.T) {
 		{name: "skips leases", at: "ended=1@lease freed=1@lease", until: "freed=2#6 held=1@lease#6",
 			want: outcome{owned: 3}},
 		{name: "restores TTLs", at: "gone=1@ttl", until: "new=1@ttl#6",
-			want: outcome{changes: "+gone=1 -new", warnings: []string{losesTTL + ": gone", deletesTTL + ": new"}}},
+			want: outcome{changes: "+gone=1", owned: 1, expiring: 1, warnings: []string{losesTTL + ": gone"}}},
 		{name: "leaves a refreshed TTL", at: "t=1@ttl", until: "t=1@ttl#6"},
 		{name: "skips TTLs", at: "gone=1@ttl", until: "new=1@ttl#6", ttls: SkipTTLs,
 			want: outcome{owned: 2, expiring: 2}},

@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -34,6 +35,15 @@ func (s FolderStages) Parse() (stages []Stage, t Tolerance, err error) {
 		return nil, t, conflictf("the folder's own stages are not valid, so set them again: %v", err)
 	}
 	return stages, t, nil
+}
+
+// Observing returns the stages with another time for each. A manual stage still waits for its approval.
+func (s FolderStages) Observing(observe time.Duration) (FolderStages, error) {
+	stages, _, err := s.Parse()
+	for i := range stages {
+		stages[i].observe = observe
+	}
+	return FolderStages{formatStages(stages), s.Tolerate}, err
 }
 
 // Stages returns the folder's own stages. A folder that cannot have releases has none, and so does one whose releases the

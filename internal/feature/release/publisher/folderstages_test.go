@@ -91,8 +91,8 @@ func TestFindFailure_RecognizesFailedChangesAmongOthers(t *testing.T) {
 		time.Sleep(time.Second)
 		wantError(t, f.start("a=invalid b=1", "1")(), "a is invalid")
 		for content, want := range map[string]string{
-			"a=invalid b=1":     "&{2 [m1] m1: a is invalid}",
-			"a=invalid b=2 d=1": "&{2 [m1] m1: a is invalid}",
+			"a=invalid b=1":     "&{/c/ 2 [m1] m1: a is invalid}",
+			"a=invalid b=2 d=1": "&{/c/ 2 [m1] m1: a is invalid}",
 			"a=2 b=1":           "<nil>",
 			"a=1 b=2 c=1":       "<nil>",
 		} {
@@ -103,6 +103,33 @@ func TestFindFailure_RecognizesFailedChangesAmongOthers(t *testing.T) {
 		equal(t, f.publish("a=invalid b=2").Release.Repeats, 2)
 		equal(t, f.publish("a=2 b=2").Release.Repeats, 0)
 	})
+}
+
+func TestFindFailure_RecognizesChangesFromAnyFolder(t *testing.T) {
+	for _, hasReleases := range []bool{false, true} {
+		withSubfolder(t, func(t *testing.T, f, db fixture) {
+			f.publish("a=1 db/pool=1")
+			if hasReleases {
+				db.publish("pool=1")
+			}
+			m := f.follow("m1")
+			time.Sleep(time.Second)
+			end := f.start("a=2 db/pool=2", "1:1h")
+			m.stop()
+			wantError(t, end(), "stopped reporting")
+			repeats := func(from Folder, changes []plan.Change) bool {
+				found, err := from.FindFailure(t.Context(), changes)
+				must(t, err)
+				return found != nil && found.Folder == "/c/"
+			}
+			equal(t, repeats(f.at("/").Folder, f.propose("a=2 db/pool=2 b=1", "").Changes), true)
+			equal(t, repeats(f.Folder, f.propose("a=2 db/pool=1", "").Changes), false)
+			equal(t, repeats(db.Folder, db.propose("pool=2", "").Changes), false)
+			f.publish("a=2 db/pool=1")
+			equal(t, repeats(db.Folder, db.propose("pool=2", "").Changes), true) // it completes the failed changes
+			equal(t, repeats(db.Folder, db.propose("pool=3", "").Changes), false)
+		})
+	}
 }
 
 func TestFindFailure_ForgetsChangesThatHavePassedSince(t *testing.T) {

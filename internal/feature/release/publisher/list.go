@@ -6,12 +6,16 @@ import (
 	"maps"
 	"net/http"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/folder"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 )
 
 // List is the retained releases of a folder.
@@ -145,7 +149,7 @@ func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
 	b.blobs = release.Blobs{}
 	b.live, b.foreign = b.blobs.AddFolder(f.Prefix, b.kvs, b.subfolders)
 	b.edited = maps.Clone(b.live)
-	if b.merge, err = f.loadMergeBase(ctx, b.blobs, b.Log, b.subfolders); err != nil {
+	if b.merge, err = f.loadMergeBase(ctx, b.blobs, b.Log, b.Current, b.subfolders); err != nil {
 		return b, err
 	}
 	if b.current, err = f.loadContent(ctx, b.blobs, b.Records[b.Current], b.subfolders); err != nil || len(b.Unwritten) == 0 {
@@ -172,7 +176,8 @@ func (f Folder) Drift(ctx context.Context) ([]string, error) {
 }
 
 // PlanRollback proposes to give the folder the content of a release. The number 0 selects the predecessor of the
-// current release. It is rejected after edits outside a release, because the user may mean to undo only those.
+// current release. It is rejected after edits outside a release, because the user may mean to undo only those, and after
+// a rollback, because a repeated command would reinstall the release that the first one has removed.
 func (f Folder) PlanRollback(ctx context.Context, number int64) (p Proposal, err error) {
 	b, err := f.readBaseline(ctx)
 	if err != nil {
@@ -209,26 +214,55 @@ func (f Folder) planRestore(ctx context.Context, b baseline, r release.Record) (
 	if err != nil {
 		return p, err
 	}
-	options := plan.ApplyOptions{Prune: true, Without: p.LeftOut, Except: map[string]bool{}}
+	options := plan.ApplyOptions{Prune: true, TTLs: plan.SkipTTLs, Without: p.LeftOut, Except: map[string]bool{}}
 	for name, value := range undone {
 		content.Set(name, value)
-		b.merge.values.Set(name, value) // the same document is an edit again, as it is outside the subfolders
-		options.Except[name], p.Merge = true, b.merge
+		options.Except[name] = true
+	}
+	if p.Merge, err = f.restoreMergeBase(ctx, b, r.Number, undone); err != nil {
+		return p, err
 	}
 	values, err := f.ValuesOf(ctx, b.blobs, content)
 	if err != nil {
 		return p, err
 	}
-	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, f.targetOf(b.kvs), options)
+	expiring, err := f.readExpiring(ctx)
+	if err != nil {
+		return p, err
+	}
+	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, f.targetOf(b.kvs, expiring), options)
 	p.Changes = planned.Changes
 	return p, err
 }
 
+// readExpiring returns the keys of the folder that have a TTL of the v2 API, and so belong to running programs.
+func (f Folder) readExpiring(ctx context.Context) (map[string]bool, error) {
+	ctx = metadata.AppendToOutgoingContext(ctx, extension.ExpiringHeader, "1")
+	read := func(r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		return f.Store.WithCallTimeout(f.Timeout).KV.Range(ctx, r)
+	}
+	request, expiring := txn.Prefix(f.Prefix), map[string]bool{}
+	request.KeysOnly, request.Limit = true, 1000
+	for page, err := range kvstore.UnpinnedPages(request, read) {
+		if err != nil {
+			return nil, err
+		}
+		set := extension.ExpiringOf(page)
+		for i, pair := range page.Kvs {
+			if set.Has(i) {
+				expiring[string(pair.Key)] = true
+			}
+		}
+	}
+	return expiring, nil
+}
+
 // targetOf returns the keys of the folder for a plan.
-func (f Folder) targetOf(kvs []*mvccpb.KeyValue) plan.Target {
+func (f Folder) targetOf(kvs []*mvccpb.KeyValue, expiring map[string]bool) plan.Target {
 	stored := make([]plan.Key, len(kvs))
 	for i, pair := range kvs {
 		stored[i] = plan.Key{Name: string(pair.Key), Value: pair.Value, Revision: pair.ModRevision, Lease: pair.Lease}
+		stored[i].Expires = expiring[stored[i].Name]
 	}
 	return plan.Target{Folder: plan.Folder{Prefix: f.Prefix, Keys: plan.List(stored)}}
 }
@@ -243,6 +277,9 @@ func (b baseline) rollbackTarget() (int64, error) {
 		}
 		return 0, conflictf("keys such as %.200q were edited after release %d, so name the release to restore: %s",
 			drift[0], b.Current, choices)
+	case b.Records[b.Current].Restores != 0:
+		return 0, conflictf("release %d is already a rollback to release %d, so name the release to restore: %d would undo that rollback",
+			b.Current, b.Records[b.Current].Restores, previous)
 	case previous == 0:
 		return 0, kvstore.Errorf(http.StatusNotFound, "the folder has no earlier release")
 	}

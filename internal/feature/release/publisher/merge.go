@@ -27,13 +27,13 @@ type MergeBase struct {
 	uncertain release.Subfolders
 }
 
-// loadMergeBase returns the base of the current release for some subfolders.
-func (f Folder) loadMergeBase(ctx context.Context, all release.Blobs, l release.Log, subfolders release.Subfolders) (*MergeBase, error) {
+// loadMergeBase returns the base of a release for some subfolders.
+func (f Folder) loadMergeBase(ctx context.Context, all release.Blobs, l release.Log, of int64, subfolders release.Subfolders) (*MergeBase, error) {
 	base := &MergeBase{subfolders: subfolders, values: release.Manifest{}}
-	if l.Current == 0 {
+	if of == 0 {
 		base.uncertain = subfolders
 	}
-	wanted, next := subfolders, l.Current
+	wanted, next := subfolders, of
 	for _, number := range l.Numbers() {
 		if number != next || len(wanted) == 0 {
 			continue
@@ -48,7 +48,7 @@ func (f Folder) loadMergeBase(ctx context.Context, all release.Blobs, l release.
 				base.values[name] = value
 			}
 		}
-		if number == l.Current {
+		if number == of {
 			base.uncertain = uncertain
 		}
 		wanted, next = uncertain, r.Previous
@@ -110,7 +110,10 @@ func (f Folder) PlanDocument(ctx context.Context, doc folder.Document, t plan.Ta
 	}
 	all := release.Blobs{}
 	merge := merger{prefix: f.Prefix, doc: doc, options: o, exported: m.Base, subfolders: mentioned(doc, m.LeftOut)}
-	if merge.base, err = f.loadMergeBase(ctx, all, l, m.LeftOut); err != nil {
+	if merge.base, err = f.loadMergeBase(ctx, all, l, l.Current, m.LeftOut); err != nil {
+		return m, err
+	}
+	if merge.reverted, err = f.loadReverted(ctx, all, l, merge.base); err != nil {
 		return m, err
 	}
 	if merge.listed, err = f.LoadManifest(ctx, all, l.Records[l.Current].Pages); err != nil {
@@ -145,6 +148,7 @@ type merger struct {
 	exported   int64 // the revision of the document, or 0
 	subfolders release.Subfolders
 	base       *MergeBase
+	reverted   release.Manifest // see loadReverted
 	listed     release.Manifest // the content of the store at the current release
 }
 
@@ -182,12 +186,13 @@ func (m merger) isEdit(c plan.Change) (bool, error) {
 	if c.Revision != 0 {
 		stored = release.BlobOf(c.Before)
 	}
+	reverted, isReverted := m.reverted[name]
 	switch {
 	case !m.subfolders.Contain(name):
 		return false, nil
 	case stored.Exists() && c.Revision <= m.exported: // the export has contained the stored value
 		return true, nil
-	case m.proposes(c, m.base.values[name]):
+	case m.proposes(c, m.base.values[name]), isReverted && m.proposes(c, reverted):
 		return false, nil
 	case !m.base.uncertain.Contain(name):
 		return true, nil
@@ -217,7 +222,7 @@ func (m merger) proposes(c plan.Change, value release.Blob) bool {
 func (m merger) nextBase() *MergeBase {
 	values := maps.Clone(m.base.values)
 	maps.DeleteFunc(values, func(name string, _ release.Blob) bool {
-		return m.subfolders.Contain(name) && (m.options.Prune || m.doc.Replaces(name))
+		return m.subfolders.Contain(name) && (m.options.Prune || m.doc.Replaces(name)) && !m.doc.Skips(name)
 	})
 	for name, entry := range m.doc.Keys {
 		if m.subfolders.Contain(name) {
@@ -333,6 +338,48 @@ func (f Folder) undoMerges(ctx context.Context, b baseline, to int64) (release.M
 		changes[name] = content[name]
 	}
 	return changes, nil
+}
+
+// restoreMergeBase returns the base after a rollback to a release, or nil if that undoes nothing in subfolders. The keys that it undoes
+// get the values of that release's document, which may be older than a hotfix that the rollback restores. That document then edits
+// nothing, and the one that was rolled back is an edit again, as it is outside the subfolders.
+func (f Folder) restoreMergeBase(ctx context.Context, b baseline, to int64, undone release.Manifest) (*MergeBase, error) {
+	if len(undone) == 0 {
+		return nil, nil
+	}
+	older, err := f.loadMergeBase(ctx, b.blobs, b.Log, to, b.subfolders)
+	if err != nil {
+		return nil, err
+	}
+	for name, value := range undone {
+		if !older.uncertain.Contain(name) {
+			value = older.values[name]
+		}
+		b.merge.values.Set(name, value)
+	}
+	return b.merge, nil
+}
+
+// loadReverted returns nil unless the current release is a rollback. That has left the keys alone that a subfolder has changed again,
+// so their base is still the document that was rolled back. The result has their values in the restored document. A pipeline may
+// apply either one next, and neither must undo the subfolder's change.
+func (f Folder) loadReverted(ctx context.Context, all release.Blobs, l release.Log, base *MergeBase) (release.Manifest, error) {
+	r := l.Records[l.Current]
+	if _, isRetained := l.Records[r.Restores]; !isRetained {
+		return nil, nil
+	}
+	restored, errRestored := f.loadMergeBase(ctx, all, l, r.Restores, base.subfolders)
+	removed, errRemoved := f.loadMergeBase(ctx, all, l, r.Previous, base.subfolders)
+	if err := errors.Join(errRestored, errRemoved); err != nil {
+		return nil, err
+	}
+	reverted := release.Manifest{}
+	for _, name := range differing(restored.values, removed.values) {
+		if base.values[name] == removed.values[name] && !restored.uncertain.Contain(name) {
+			reverted[name] = restored.values[name]
+		}
+	}
+	return reverted, nil
 }
 
 // undoEarlyWrites undoes the result of loadEarlyWrites in the content of the subfolders. Those keys are part of the release to

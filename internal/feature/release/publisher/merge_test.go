@@ -27,7 +27,7 @@ func (f fixture) applyYAML(text string, o plan.ApplyOptions) error {
 	must(f.t, err)
 	kvs, revision, err := f.Read(f.t.Context(), f.Prefix)
 	must(f.t, err)
-	target := f.targetOf(kvs)
+	target := f.targetOf(kvs, nil)
 	target.Revision, target.KeysAt = revision, func(int64) plan.Keys { return target.Keys }
 	m, err := f.PlanDocument(f.t.Context(), doc, target, o)
 	if err != nil {
@@ -173,6 +173,19 @@ func TestRollback_UndoesOnlyItsFoldersEditsOfASubfolder(t *testing.T) {
 			again()
 			equal(t, db.content(), "host=3 new=3 port=4")
 		}
+	})
+}
+
+func TestRollback_LetsTheRestoredDocumentKeepHotfixes(t *testing.T) {
+	withSubfolder(t, func(t *testing.T, f, db fixture) {
+		const first = "a=1 db/early=1 db/late=1"
+		f.publish(first)
+		db.publish("early=2 late=1")
+		f.publish("a=2 db/early=3 db/late=3")
+		db.publish("early=3 late=4")
+		must(t, f.rollBack(0))
+		f.publish(first)
+		equal(t, f.content(), "a=1 db/early=2 db/late=4")
 	})
 }
 

@@ -46,6 +46,11 @@ type MachineState struct {
 // HasFailed reports whether the target ends the rollout.
 func (m MachineState) HasFailed() bool { return m.isRequired() && (m.Error != "" || m.overdue) }
 
+// HasReportedError reports whether Error is a text of the machine, which may quote a value, rather than one of the publisher.
+func (m MachineState) HasReportedError() bool {
+	return !m.silent && !slices.Contains([]string{"", crashed, restartedTwice, sharedName}, m.Error)
+}
+
 func (m MachineState) isRequired() bool { return m.Selected && !m.Tolerated }
 
 // Count returns how many of the selected targets have applied the candidate. It omits the tolerated ones.

@@ -85,7 +85,7 @@ func (f fixture) propose(content, stages string) Proposal {
 	}
 	kvs, revision, err := f.Read(f.t.Context(), f.Prefix)
 	must(f.t, err)
-	m, err := f.PlanDocument(f.t.Context(), folder.Document{Folder: folder.Of(values)}, f.targetOf(kvs), plan.ApplyOptions{Prune: true})
+	m, err := f.PlanDocument(f.t.Context(), folder.Document{Folder: folder.Of(values)}, f.targetOf(kvs, nil), plan.ApplyOptions{Prune: true})
 	must(f.t, err)
 	p := Proposal{
 		Changes: m.Changes, LeftOut: m.LeftOut, Merge: m.Merge, Revision: revision, Author: "alice", Message: "why", Limit: time.Minute,

@@ -145,6 +145,7 @@ func (p *planner) applyTo(doc folder.Document, stored plan.Folder) error {
 		return err
 	}
 	planned.Warnings = append(planned.Warnings, doc.Warnings...)
+	p.response.Invalid = len(planned.Malformed) > 0
 	for _, m := range planned.Malformed {
 		planned.Warnings = append(planned.Warnings, fmt.Sprintf("the value of %q has a syntax error: %v", m.Key, m.Err))
 	}
@@ -316,6 +317,9 @@ func (p *planner) addChanges(changes []plan.Change) error {
 	}
 	if p.forRelease {
 		p.changes = changes
+		return nil
+	}
+	if p.response.Invalid && !p.Force { // a release has the parameter validate instead
 		return nil
 	}
 	if err := p.addSteps(p.limits.Steps(changes)); err != nil || len(p.response.Steps) < 2 {

@@ -35,6 +35,9 @@ func (s releases) edit(r *request, f publisher.Folder) (none publisher.Result, e
 	limited := f
 	p.Author, p.Reader, f.Store = user, &limited, r.Store // the limit must not interrupt the write
 	if len(p.Stages) == 0 {
+		if err := checkFailure(r, limited, p); err != nil {
+			return none, err
+		}
 		return f.Publish(r.Context(), p)
 	}
 	// The store would reject such changes only after the last stage.
@@ -48,6 +51,18 @@ func (s releases) edit(r *request, f publisher.Folder) (none publisher.Result, e
 		err = kvstore.Errorf(http.StatusConflict, "%v; to risk another one, begin the stages with machine=NAME", err)
 	}
 	return result, err
+}
+
+// checkFailure rejects changes without stages that have failed in a rollout, unless the request has stages=none.
+func checkFailure(r *request, f publisher.Folder, p publisher.Proposal) error {
+	if r.Params.Has("stages") {
+		return nil
+	}
+	failure, err := f.FindFailure(r.Context(), p.Changes)
+	if failure != nil {
+		return kvstore.Errorf(http.StatusConflict, "%s: try them again in stages, or add stages=none", failure.Summary())
+	}
+	return err
 }
 
 // forecast accepts an empty body, for the stages alone.
@@ -124,6 +139,7 @@ func (s releases) proposalOf(r *request, f publisher.Folder) (none publisher.Pro
 	if err := cmp.Or(errRepeat, errValidate); err != nil {
 		return none, err
 	}
+	validate = validate || !r.Params.Has("validate")
 	if repeat != 0 {
 		return f.PlanRepeat(r.Context(), repeat)
 	}
@@ -135,7 +151,7 @@ func (s releases) proposalOf(r *request, f publisher.Folder) (none publisher.Pro
 	for _, c := range p.Changes {
 		if format, known := folder.SyntaxOf(c.Key); known && validate && !c.Delete {
 			if err := folder.CheckSyntax(c.Value, format); err != nil {
-				return none, kvstore.Invalid("value", "does not parse: %v", err)
+				return none, kvstore.Invalid("value", "does not parse: %v; correct it, or add validate=false", err)
 			}
 		}
 	}

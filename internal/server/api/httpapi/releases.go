@@ -75,12 +75,13 @@ func (a *API) releaseRoutes() []memberRoute {
 				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change keys with a release",
 				Parameters: []route.Parameter{
 					folder, stages, tolerate,
-					route.Boolean("validate", "Reject a .json, .yaml or .toml value that does not parse."),
+					route.Boolean("validate", "Reject a .json, .yaml or .toml value that does not parse. Default: true."),
 					route.Integer("repeat", "Ignore the body, and repeat this interrupted release, by default with its stages."),
 				},
 				Needs: needsForStages(permission.ReadWrite), Body: edit,
 				Statuses: map[int]string{
-					200: "The new release.", 409: "A rollout is running, the key has changed, or a stage has no machine.",
+					200: "The new release.",
+					409: "A rollout is running, the key has changed, a stage has no machine, or the changes have failed in a rollout and stages is missing.",
 					429: "The member runs too many rollouts.",
 				},
 			},
@@ -130,12 +131,12 @@ func (a *API) releaseRoutes() []memberRoute {
 			Route: route.Route{
 				Pattern: "POST /api/v1/releases/rollback", Name: "rollBackRelease", Summary: "Publish an earlier release again",
 				Parameters: []route.Parameter{
-					folder, route.Integer("to", "The release to restore. Default: the previous one."),
+					folder, route.Integer("to", "The release to restore. Default: the previous one. It is required after drift, and after a rollback."),
 					route.Integer("current", "Proceed only if this is the current release."),
 					route.Text("message", "The reason."),
 				},
 				Needs:    needs(permission.ReadWrite),
-				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, or the folder has changed."},
+				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, the folder has changed, or the parameter to is required."},
 			},
 			handler: withFolder(s, s.rollBack), right: anyUser, subject: aboutPrefix,
 		},

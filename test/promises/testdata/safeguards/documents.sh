@@ -36,15 +36,15 @@ for password in '!Winter2026' '&Winter2026' '!secret db'; do
 	[ "$(kvorum get /c/password --print-value-only)" = "$password" ] || wrong "$password was stored as other text"
 done
 
-# apply, mv and restore-prefix include keys with a TTL.
+# apply, mv and restore-prefix write keys with a TTL, but --prune spares them.
 kvorum del --prefix /c/
 expiring() { curl -fs -X PUT "${client[m1]}/v2/keys$1" -d value=1 -d ttl=600; }
 value() { kvorum get "$1" --print-value-only; }
 
 expiring /c/a
-expiring /c/pruned
+expiring /c/owned
 echo 'a: 2' | kvorum apply /c/ --prune
-[ "$(value /c/a)$(value /c/pruned)" = 2 ] || wrong "apply left the folder different from the document"
+[ "$(value /c/a)$(value /c/owned)" = 21 ] || wrong "apply skipped a key of the document, or deleted a program's key"
 
 expiring /from/t
 kvorum put /from/a 1
