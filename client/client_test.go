@@ -145,7 +145,7 @@ func TestLock_EndsItsContextWhenLost(t *testing.T) {
 	if second.Token() <= first.Token() || must(c.Txn(ctx).If(first.Fence()).Commit()).Succeeded {
 		t.Error("the first holder is not fenced off")
 	}
-	wantError(t, first.Unlock(), nil)
+	wantError(t, first.Unlock(), client.ErrLost)
 	c.Close()
 	wantError(t, context.Cause(second.Context()), client.ErrClosed)
 }

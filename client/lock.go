@@ -110,11 +110,16 @@ func (l *Lock) Fence() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(l.held.Key), "=", l.held.Token)
 }
 
-// Unlock releases the lock. Call it also after a loss. After an error, the lock expires instead.
+// Unlock releases the lock. Call it also after a loss: it then returns [ErrLost], because another holder may have run at the same
+// time. After any other error, the lock expires instead.
 func (l *Lock) Unlock() error {
 	l.release()
 	ctx := context.Background()
-	return failed(ctx, "unlock", l.held.Name, l.held.Release(ctx))
+	err := l.held.Release(ctx)
+	if lost := context.Cause(l.ctx); errors.Is(lost, ErrLost) {
+		err = lost
+	}
+	return failed(ctx, "unlock", l.held.Name, err)
 }
 
 // whileHeld returns a context that also ends when a tenure is lost.

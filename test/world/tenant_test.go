@@ -362,7 +362,10 @@ func (f clientFrontend) lock(ctx context.Context, name string) (func() error, er
 	stop := context.AfterFunc(l.Context(), func() { f.p.checkLoss(l.Context(), oneLockHolder) })
 	return func() error {
 		stop()
-		return l.Unlock()
+		if err := l.Unlock(); !errors.Is(err, client.ErrLost) { // checkLoss judges a loss
+			return err
+		}
+		return nil
 	}, nil
 }
 
