@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"github.com/kvorum/kvorum/internal/frontend/gateway"
 	"github.com/kvorum/kvorum/internal/frontend/modules"
 	"github.com/kvorum/kvorum/internal/monitoring/export"
@@ -16,12 +18,12 @@ import (
 // newHandler returns the handler for HTTP requests: the JSON gateway, metrics
 // and health of the proxy, and members' responses for everything else.
 func newHandler(
-	up *upstream.Upstream, r *metric.Registry, metrics, json, api http.Handler, ns namespace.Prefix, profiled bool,
+	up *upstream.Upstream, r *metric.Registry, json, api http.Handler, ns namespace.Prefix, profiled bool,
 ) http.Handler {
 	all := http.NewServeMux()
 	r.CounterFunc("kvorum_log_dropped_lines_total", "Log lines dropped because an output was blocked or failed.",
 		func() float64 { return float64(logging.DroppedLines()) })
-	monitoring(all, up, metrics)
+	monitoring(all, up, r)
 	for _, path := range gateway.Paths {
 		all.Handle(path, json)
 	}
@@ -37,7 +39,8 @@ func newHandler(
 }
 
 // monitoring registers metrics and health checks.
-func monitoring(mux *http.ServeMux, up *upstream.Upstream, metrics http.Handler) {
+func monitoring(mux *http.ServeMux, up *upstream.Upstream, r *metric.Registry) {
+	metrics := promhttp.HandlerFor(export.NewExposition(r), promhttp.HandlerOpts{})
 	mux.Handle("/metrics", metrics)
 	mux.Handle("/proxy/metrics", metrics)
 	health := func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, up.Health()) }

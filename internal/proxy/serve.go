@@ -15,7 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/frontend/gateway"
 	"github.com/kvorum/kvorum/internal/frontend/modules"
 	"github.com/kvorum/kvorum/internal/frontend/router"
-	"github.com/kvorum/kvorum/internal/monitoring/export"
 	"github.com/kvorum/kvorum/internal/monitoring/metric"
 	"github.com/kvorum/kvorum/internal/monitoring/tracing"
 	"github.com/kvorum/kvorum/internal/proxy/merge"
@@ -65,9 +64,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	}
 	shared := listen.NewHTTP(listen.Access{Origins: o.Origins, Hosts: o.Hosts, Own: modules.Paths}, registry)
 	coordination := newModules(o, inside, registry)
-	metrics := export.Handler(export.NewExposition(registry))
-	api := newHandler(up, registry, export.RestrictNames(metrics, maySeeNames(up.Transport(), inside)), tracer.Handler(json),
-		apiHandler(up, text, coordination.Routes(), ns), ns, o.Profiles)
+	api := newHandler(up, registry, tracer.Handler(json), apiHandler(up, text, coordination.Routes(), ns), ns, o.Profiles)
 
 	server := rpc.New(rpc.Options{
 		HTTP:                 shared.Handler(api),
@@ -112,7 +109,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	g.Go(func() error { return server.Serve(pipe) })
 	web := shared.Server(api)
 	monitors := http.NewServeMux()
-	monitoring(monitors, up, metrics)
+	monitoring(monitors, up, registry)
 	monitor := shared.Server(monitors)
 	serveHTTP := func(server *http.Server, l net.Listener) {
 		g.Go(func() error {

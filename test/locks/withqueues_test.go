@@ -54,23 +54,24 @@ func TestUsers_ThroughProxy(t *testing.T) {
 }
 
 func TestMetrics_NameLocksOnlyForMonitoringRoles(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	c := cluster.Start(t, cluster.Options{Secure: true, Grants: []string{"readwrite --lock invoice"}})
-	app := c.User()
-	proxy := app.ViaProxy("", "--services-user=root:"+cluster.Password)
-	app.Want("POST locks/invoice?ttl=600", "", 200, "")
-	for _, u := range []cluster.User{app, proxy} {
+	cluster.Virtual(t, cluster.Options{Secure: true, Proxy: true, Grants: []string{"readwrite --lock invoice"}}, func(t *testing.T, c *cluster.Cluster) {
+		app := c.Members[0].User().As("app")
+		c.User().Want("POST locks/invoice?ttl=600", "", 200, "")
 		wait.For(t, "the name of the lock", func() bool {
-			return strings.Contains(u.As("root").Want("GET /metrics", "", 200, "").Body, `kvorum_lock_waiters{lock="invoice"} 0`)
+			return strings.Contains(app.As("root").Want("GET /metrics", "", 200, "").Body, `kvorum_lock_waiters{lock="invoice"} 0`)
 		})
-		wrongPassword := u.As("").With("Authorization", "Basic cm9vdDp4")
-		for _, other := range []cluster.User{u.As(""), u, wrongPassword} {
-			if text := other.Want("GET /metrics", "", 200, "\nkvorum_lock_holders 1\n").Body; strings.Contains(text, "invoice") {
-				t.Errorf("user %q at %s sees the name", other.Name, other.Addr())
+		const total = "\nkvorum_lock_holders 1\n"
+		for caller, r := range map[string]cluster.Response{
+			"an anonymous caller": app.As("").Want("GET /metrics", "", 200, total),
+			"an ordinary user":    app.Want("GET /metrics", "", 200, total),
+			"a wrong password":    app.As("").With("Authorization", "Basic cm9vdDp4").Want("GET /metrics", "", 200, total),
+			"a proxy's caller":    c.User().As("").Want("GET /metrics", "", 200, ""),
+		} {
+			if strings.Contains(r.Body, "invoice") {
+				t.Errorf("%s gets the name", caller)
 			}
 		}
-	}
+	})
 }
 
 func TestMetrics_ShowLocksAndQueues(t *testing.T) {
