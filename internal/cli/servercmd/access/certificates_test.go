@@ -96,7 +96,7 @@ func TestJoinCommand_ConfiguresThePackage(t *testing.T) {
 func TestJoinCommand_AddsAReplica(t *testing.T) {
 	j := local.Join{Address: "m1:2380", Replica: true}
 	for got, want := range map[string]string{
-		j.Command(): " --replica --join m1:2380 ", j.PackagedCommand(): " KVORUM_REPLICA=true ",
+		j.Command(): " --replica --join m1:2380", j.PackagedCommand(): " KVORUM_REPLICA=true ",
 	} {
 		if strings.Count(got, want) != 1 {
 			t.Errorf("%s does not contain %q", got, want)
