@@ -39,7 +39,8 @@ func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	}
 	var data []byte
 	var err error
-	if r = io.LimitReader(r, limit+1); isRegular { // one allocation halves the peak memory
+	r = io.LimitReader(r, limit+1)
+	if isRegular { // one allocation halves the peak memory
 		buffer := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 		_, err = buffer.ReadFrom(r)
 		data = buffer.Bytes()

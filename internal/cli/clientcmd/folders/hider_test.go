@@ -35,7 +35,8 @@ func TestHider_KeepsTheStepThatHasFailedOnAMachine(t *testing.T) {
 		"the health check failed: login 7392: exit status 1":  "the health check failed: (hidden)",
 		`pool: "7392" is too large`:                           "(hidden)",
 	} {
-		if hideError(&text); text != want {
+		hideError(&text)
+		if text != want {
 			t.Errorf("got %q, want %q", text, want)
 		}
 	}
