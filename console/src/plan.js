@@ -31,7 +31,7 @@ export function encode(request) {
 const decode = base64 => (base64 === null ? null : fromBase64(base64));
 
 /**
- * Requests a plan. It has its steps in spite of conflicts and invalid values, which the caller must have the user confirm.
+ * Requests a plan. It has its steps in spite of conflicts and invalid values, which the user must confirm.
  * @param {Record<string, any>} request
  * @returns {Promise<Plan>}
  */

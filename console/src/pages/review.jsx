@@ -11,7 +11,11 @@ import { preview, summary } from '../value.js';
 import { useOwner } from './released.jsx';
 import { SaveOptions, usePlanSaving } from './saving.jsx';
 
-const conflicts = { stale: 'Changed since the export', unchecked: 'Possibly deleted since the export', differs: 'Exists' };
+const conflicts = {
+  stale: 'Changed since the export',
+  unchecked: 'Possibly deleted since the export',
+  differs: 'Exists',
+};
 
 /** The text that follows the result of an undo. */
 export const skippedByUndo = keys =>

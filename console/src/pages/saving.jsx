@@ -81,7 +81,8 @@ function useRelease(key, change, { isFinal = true, suits = () => true, staged = 
     const query = {
       prefix: folder,
       validate: !attempt.allowInvalid,
-      stages: stages || (list.value?.stages || attempt.repeats ? 'none' : ''), // otherwise stages that were set meanwhile apply
+      // Without the parameter, stages that were set meanwhile apply.
+      stages: stages || (list.value?.stages || attempt.repeats ? 'none' : ''),
       tolerate: stages && staging?.tolerate.trim(),
     };
     setLast({ ...attempt, failure: null });
@@ -92,7 +93,8 @@ function useRelease(key, change, { isFinal = true, suits = () => true, staged = 
       else notify(`Saved as release ${added.number}`);
     } catch (failure) {
       await list.reload();
-      setLast({ ...attempt, change, failure, wasStaged: !!stages, wasRejected: attempt.wasRejected || failure.status === 409 });
+      const wasRejected = attempt.wasRejected || failure.status === 409;
+      setLast({ ...attempt, change, failure, wasStaged: !!stages, wasRejected });
     }
   };
 
@@ -164,8 +166,8 @@ export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
 const FailedBefore = ({ saving: { repeated, repeats, decide } }) => (
   <>
     <p class="error banner" role="alert">
-      These changes have failed in the rollout of release {repeated.release} of <FolderLink folder={repeated.folder} />:{' '}
-      <Text text={repeated.reason} />
+      These changes have failed in the rollout of release {repeated.release} of{' '}
+      <FolderLink folder={repeated.folder} />: <Text text={repeated.reason} />
     </p>
     <label class="check banner warn">
       <input type="checkbox" checked={repeats} onChange={e => decide({ repeats: e.target.checked })} />
