@@ -33,9 +33,14 @@ func LoginMember(endpoints []string) (dataDir string, secure []string) {
 	}
 	dataDir, secure = loginMemberAmong(known, endpoints)
 	if secure == nil && len(own) == len(endpoints) { // as in RunningCAFiles, a process must not vouch for other machines
-		return loginMemberAmong(listeningAt(own), endpoints)
+		return loginMemberAmong(listeningAt(own, announcesLogin), endpoints)
 	}
 	return dataDir, secure
+}
+
+func announcesLogin(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, datadir.LocalLogin))
+	return err == nil
 }
 
 func loginMemberAmong(dirs, endpoints []string) (dataDir string, secure []string) {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/cluster"
@@ -27,38 +28,36 @@ func runningAt(endpoints []string) []string {
 	for _, endpoint := range endpoints {
 		addresses = append(addresses, slices.DeleteFunc(addressesOf(endpoint), isRemote)...)
 	}
-	return listeningAt(addresses)
+	return listeningAt(addresses, IsMember)
 }
 
-// listeningAt is runningAt for addresses of this machine.
-func listeningAt(addresses []netip.AddrPort) (dirs []string) {
+// listeningAt is runningAt for addresses of this machine, and for the data directories that wanted accepts.
+func listeningAt(addresses []netip.AddrPort, wanted func(dataDir string) bool) (dirs []string) {
 	if len(addresses) == 0 {
 		return nil
 	}
-	sockets := map[string]bool{}
-	for _, l := range trustedListeners() {
-		if slices.ContainsFunc(addresses, l.serves) {
-			sockets["socket:["+l.inode+"]"] = true
+	// Reading the kernel's tables of sockets takes as long as a whole command, so it waits for a candidate.
+	sockets := sync.OnceValue(func() map[string]bool {
+		all := map[string]bool{}
+		for _, l := range trustedListeners() {
+			all["socket:["+l.inode+"]"] = slices.ContainsFunc(addresses, l.serves)
 		}
-	}
-	if len(sockets) == 0 {
-		return nil
-	}
+		return all
+	})
 	processes, _ := filepath.Glob("/proc/[0-9]*/fd") // the pattern is valid
 	for _, process := range processes {
-		var locked []string
-		listens := false
+		var locked, targets []string
 		files, _ := os.ReadDir(process) // it may have exited, or belong to another user
 		for _, file := range files {
 			link := filepath.Join(process, file.Name())
 			target, _ := os.Readlink(link)
-			listens = listens || sockets[target]
+			targets = append(targets, target)
 			// The path of a process in a container may name another file here.
-			if dir := filepath.Dir(target); filepath.Base(target) == "LOCK" && IsMember(dir) && sameFile(link, target) {
+			if dir := filepath.Dir(target); filepath.Base(target) == "LOCK" && wanted(dir) && sameFile(link, target) {
 				locked = append(locked, dir)
 			}
 		}
-		if listens {
+		if len(locked) > 0 && slices.ContainsFunc(targets, func(target string) bool { return sockets()[target] }) {
 			dirs = append(dirs, locked...)
 		}
 	}
