@@ -291,8 +291,11 @@ func TestConsole_Session(t *testing.T) {
 	if status, _ := b.do("POST", "/api/v1/session", `{"name": "alice", "password": "wrong"}`); status != http.StatusUnauthorized {
 		t.Errorf("a wrong password: %d", status)
 	}
-	if status, _ := b.do("POST", "/api/v1/session", strings.Repeat("x", 10_000)); status != http.StatusBadRequest {
+	if status, _ := b.do("POST", "/api/v1/session", "x"); status != http.StatusBadRequest {
 		t.Errorf("no JSON: %d", status)
+	}
+	if status, _ := b.do("POST", "/api/v1/session", strings.Repeat("x", 10_000)); status != http.StatusRequestEntityTooLarge {
+		t.Errorf("a long body: %d", status)
 	}
 	b.cookies = []*http.Cookie{{Name: c.Name, Value: "invalid"}}
 	if s := b.get("session"); s["user"] != "" {

@@ -288,13 +288,13 @@ func TestPublicAddress_IsARiskOnlyInAPrivateCluster(t *testing.T) {
 	}
 }
 
-func TestStart_WarnsOfTheDataOfAnotherName(t *testing.T) {
-	testenv.Parallel(t)
-	env := []string{"XDG_STATE_HOME=" + t.TempDir()}
+// Under its own name, the server refuses such a bootstrap.
+func TestStart_AsEtcdWarnsOfTheDataOfAnotherName(t *testing.T) {
+	t.Chdir(t.TempDir())
 	settings := func(name string) *config.Server {
 		s, _, err := config.Parse([]string{
 			"--name=" + name, peerPort, "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:0",
-		}, env, "kvorum")
+		}, nil, "etcd")
 		must(t, err)
 		return s
 	}
@@ -306,14 +306,14 @@ func TestStart_WarnsOfTheDataOfAnotherName(t *testing.T) {
 		return strings.Contains(log.take(), "other-data-dir="+settings(of).DataDir+"\n")
 	}
 	first := start(t, settings("m1"))
-	if warns("beside", "m1") {
+	if warns("m2", "m1") {
 		t.Error("it warns of a member that runs")
 	}
 	first.close()
 	if !warns("renamed", "m1") {
 		t.Error("it does not warn of the stopped member")
 	}
-	if warns("m1", "beside") {
+	if warns("m1", "m2") {
 		t.Error("it warns although it has data")
 	}
 }
