@@ -44,8 +44,9 @@ func tlsFor(a *certificate.Authority, user string) *tls.Config {
 	return &tls.Config{RootCAs: rootsOf(a), Certificates: []tls.Certificate{own}}
 }
 
+// rootsOf returns the CAs that members may have. During a rotation, some of them still have the former one.
 func rootsOf(a *certificate.Authority) *x509.CertPool {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(a.Certificate())
+	roots.AppendCertsFromPEM(a.Trusted())
 	return roots
 }
