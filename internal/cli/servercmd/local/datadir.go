@@ -111,7 +111,7 @@ func RunningCAFiles(endpoints []string) (files []string) {
 		}
 		all = append(all, addresses...)
 	}
-	for _, dir := range listeningAt(all, IsMember) {
+	for _, dir := range listeningAt(all, IsMember, allFiles) {
 		files = append(files, certificate.ClientFile(certificate.Dir(dir)))
 	}
 	return slices.DeleteFunc(files, func(file string) bool {

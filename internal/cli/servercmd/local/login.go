@@ -16,7 +16,7 @@ import (
 // LoginMember finds a running member on this machine that listens at one of the endpoints, and whose clients have to log
 // in. It returns its data directory and the endpoints with TLS, or nil if there is none whose files this user may read.
 //
-// It resolves no names, so that commands for other machines never wait for it.
+// Almost every command calls it, so it resolves no names, and examines only the first files of each process.
 func LoginMember(endpoints []string) (dataDir string, secure []string) {
 	var own []netip.AddrPort
 	for _, endpoint := range endpoints {
@@ -33,7 +33,7 @@ func LoginMember(endpoints []string) (dataDir string, secure []string) {
 	}
 	dataDir, secure = loginMemberAmong(known, endpoints)
 	if secure == nil && len(own) == len(endpoints) { // as in RunningCAFiles, a process must not vouch for other machines
-		return loginMemberAmong(listeningAt(own, announcesLogin), endpoints)
+		return loginMemberAmong(listeningAt(own, announcesLogin, firstFiles), endpoints)
 	}
 	return dataDir, secure
 }

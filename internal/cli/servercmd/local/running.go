@@ -28,11 +28,18 @@ func runningAt(endpoints []string) []string {
 	for _, endpoint := range endpoints {
 		addresses = append(addresses, slices.DeleteFunc(addressesOf(endpoint), isRemote)...)
 	}
-	return listeningAt(addresses, IsMember)
+	return listeningAt(addresses, IsMember, allFiles)
 }
 
+// How many open files of each process to examine. A busy machine has 100,000, and reading their names takes a second. A server
+// opens its lock and its listeners first, unless it is embedded in another program.
+const (
+	allFiles   = -1
+	firstFiles = 64
+)
+
 // listeningAt is runningAt for addresses of this machine, and for the data directories that wanted accepts.
-func listeningAt(addresses []netip.AddrPort, wanted func(dataDir string) bool) (dirs []string) {
+func listeningAt(addresses []netip.AddrPort, wanted func(dataDir string) bool, filesMax int) (dirs []string) {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -47,9 +54,8 @@ func listeningAt(addresses []netip.AddrPort, wanted func(dataDir string) bool) (
 	processes, _ := filepath.Glob("/proc/[0-9]*/fd") // the pattern is valid
 	for _, process := range processes {
 		var locked, targets []string
-		files, _ := os.ReadDir(process) // it may have exited, or belong to another user
-		for _, file := range files {
-			link := filepath.Join(process, file.Name())
+		for _, number := range descriptors(process, filesMax) {
+			link := filepath.Join(process, number)
 			target, _ := os.Readlink(link)
 			targets = append(targets, target)
 			// The path of a process in a container may name another file here.
@@ -62,6 +68,17 @@ func listeningAt(addresses []netip.AddrPort, wanted func(dataDir string) bool) (
 		}
 	}
 	return dirs
+}
+
+// descriptors returns the lowest numbers in a directory /proc/PID/fd, or none if the process has exited or belongs to another user.
+func descriptors(dir string, limit int) []string {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	numbers, _ := f.Readdirnames(limit)
+	return numbers
 }
 
 func sameFile(a, b string) bool {

@@ -54,6 +54,25 @@ func TestRunningAt_FindsTheDirectoryOfTheListener(t *testing.T) {
 	}
 }
 
+func TestDescriptors_AreTheLowestUpToTheLimit(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has /proc/self/fd")
+	}
+	for range firstFiles {
+		f, err := os.Open(os.DevNull)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+	}
+	if got := descriptors("/proc/self/fd", firstFiles); len(got) != firstFiles || !slices.Equal(got[:3], []string{"0", "1", "2"}) {
+		t.Errorf("the first descriptors are %q", got)
+	}
+	if got := descriptors("/proc/self/fd", allFiles); len(got) <= firstFiles {
+		t.Errorf("all descriptors are %q", got)
+	}
+}
+
 func TestListener_OfAnotherLoginUserIsNotTrusted(t *testing.T) {
 	for owner, want := range map[int]bool{0: true, 999: true, 1000: false, 1001: true, 65534: false} {
 		if got := (listener{owner: owner}).trustedBy(1001); got != want {
