@@ -113,6 +113,9 @@ func (l *Lock) Fence() clientv3.Cmp {
 // Unlock releases the lock. Call it also after a loss: it then returns [ErrLost], because another holder may have run at the same
 // time. After any other error, the lock expires instead.
 func (l *Lock) Unlock() error {
+	if l.held.Err() != nil {
+		<-l.ctx.Done() // it ends on another goroutine, which may not have run since a pause of the process
+	}
 	l.release()
 	ctx := context.Background()
 	err := l.held.Release(ctx)
