@@ -205,6 +205,15 @@ func TestBringBack_UndoesADeploymentInAFolder(t *testing.T) {
 	expect(t, c, "/config/new", "2", 1)
 }
 
+func TestBringBack_ShowsTheCommandForTheWholeStore(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	before := put(t, cluster.Client(), "a", "1")
+	put(t, cluster.Client(), "a", "2")
+	p := open(t, cluster.Endpoints()[0], fmt.Sprintf("#/keys?rev=%d", before))
+	p.click("Restore this folder")
+	p.sees(fmt.Sprintf(`restore-prefix "" --all-keys --at=%d`, before))
+}
+
 func TestHistory_RestoresAVersion(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)
 	c := cluster.Client()

@@ -15,6 +15,7 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)
 	p := open(t, cluster.Endpoints()[0], "#/machines")
 	p.sees("No machine reports its configuration.")
+	p.sees("sync /config/ ./config --report")
 	store := kvstore.NewStore(cluster.Client().ActiveConnection())
 	applied := put(t, cluster.Client(), "/c/limit", "good value")
 	seen := put(t, cluster.Client(), "/c/limit", "bad value")

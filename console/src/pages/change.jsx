@@ -243,13 +243,14 @@ export function Delete({ path, keys, close }) {
 /** Undoes what happened below a path since a revision, for example a deployment. */
 export function BringBack({ revision, time, path, page, close }) {
   const then = time ? dateAndClock(time) : `revision ${number(revision)}`;
+  const prefix = path ? quote(path) : '"" --all-keys';
   return (
     <Review
       title={`Restore ${path} as of ${then}`}
       request={{ operation: 'restore', at: revision, ...(page === 'keys' ? { prefix: path } : { keys: [path] }) }}
       action="Restore"
       said={`Restored ${path} as of ${then}`}
-      command={page === 'keys' && kvorum(`restore-prefix ${quote(path)} --at=${revision}`)}
+      command={page === 'keys' && kvorum(`restore-prefix ${prefix} --at=${revision}`)}
       close={close}
       done={() => go(page, path)}
     />

@@ -42,7 +42,7 @@ export function Machines() {
         <Title name="Machines" text="No machine reports its configuration." />
         <section class="begin">
           <h2>Keep files up to date with a folder, and report the result:</h2>
-          <Command command={kvorum('sync /config/ ./internal/config --report')} />
+          <Command command={kvorum('sync /config/ ./config --report')} />
         </section>
       </>
     );
