@@ -129,7 +129,8 @@ func explainBump(w io.Writer, o cli.RestoreOptions) {
 		return
 	}
 	fmt.Fprintf(w, "Revisions continue %d higher, and the history is compacted. That number is constant, so that all members agree.\n"+
-		"A second restore of this file needs a larger one on all members, such as --bump-revision %d.\n", o.BumpRevision, 2*o.BumpRevision)
+		"A second restore of this file needs a larger --bump-revision on all members: above the last revision of the first restored cluster.\n",
+		o.BumpRevision)
 }
 
 // hasMember reports whether a directory contains the data of a member.
