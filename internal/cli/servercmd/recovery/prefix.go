@@ -31,7 +31,7 @@ func printPrefixSteps(w io.Writer, prefix, dataDir string) {
 
   %[5]s
 
-2. Export the prefix. That server has the newest saved users and passwords:
+2. Export the prefix. That server has the newest saved users and passwords; with authentication, add --user:
 
   kvorum --endpoints %[3]s export %[1]s old.yaml --no-revision --skip-leases
 
