@@ -143,7 +143,7 @@ export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
       </p>
     )}
     {saving.failure && <Rejection saving={saving} />}
-    {saving.repeated && <FailedBefore saving={saving} />}
+    {saving.repeated && <FailedBefore saving={saving} repeated={saving.repeated} />}
     {saving.folder ? (
       <ReleaseFields saving={saving} focus={focus} />
     ) : (
@@ -162,8 +162,8 @@ export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
   </>
 );
 
-/** @param {{ saving: Saving }} props */
-const FailedBefore = ({ saving: { repeated, repeats, decide } }) => (
+/** @param {{ saving: Saving, repeated: NonNullable<Saving['repeated']> }} props */
+const FailedBefore = ({ saving: { repeats, decide }, repeated }) => (
   <>
     <p class="error banner" role="alert">
       These changes have failed in the rollout of release {repeated.release} of{' '}
