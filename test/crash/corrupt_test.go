@@ -20,10 +20,19 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
-// forge replaces an entry in the table of a killed member by one that was never
-// committed.
-func forge(t *testing.T, m *clusterMember) {
+// forge kills a member, and replaces an entry in its table by one that was never committed.
+func (c *cluster) forge(m *clusterMember) {
+	t := c.t
 	t.Helper()
+	// A clean stop flushes the entries that raise the format. If one of those were replaced, the member would stay below
+	// the format in which it responds to clients. After the kill, its table is behind its log by the later entries.
+	c.stop(m)
+	c.start(m, "new")
+	m.ready(t, m.client)
+	c.put(20, 10)
+	m.ready(t, m.client)
+	m.Kill()
+
 	machine, err := state.Open(state.Options{Dir: filepath.Join(m.dir, "table")})
 	if err != nil {
 		t.Fatal(err)
@@ -50,16 +59,12 @@ func forge(t *testing.T, m *clusterMember) {
 func TestDivergedMember_IsFenced(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	// The table of a member that is killed is behind its log, far enough to be
-	// forged.
 	c := &cluster{t: t, flags: []string{"--heartbeat-interval=50", "--election-timeout=10000", "--strict-reconfig-check=false"}}
 	c.bootstrap(3)
-	c.put(20, 10)
 	ctx := t.Context()
 	m := c.others(c.leader())[0]
 	healthy := c.others(m)
-	m.Kill()
-	forge(t, m)
+	c.forge(m)
 
 	m.flags = []string{"--feature-gates=InitialCorruptCheck=true"}
 	c.start(m, "new")

@@ -223,8 +223,7 @@ var verdictFaults = []struct {
 		s.freeze(t, true)
 	}},
 	{"corrupt member", []string{"member-corrupt"}, "", func(t *testing.T, s *verdictScene) {
-		s.b.Kill()
-		forge(t, s.b)
+		s.forge(s.b)
 		s.start(s.b, "new")
 	}},
 	{"clone of a follower", []string{"healthy"}, "", func(t *testing.T, s *verdictScene) {
