@@ -53,6 +53,7 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	c.start(place, "new")
 	c.awaitLog(place, "an initial member of this new cluster still runs in another one")
 	place.Kill()
+	place.dir = newSite(t).dir // it may have stored its identity before the kill
 	place.flags = []string{"--initial-cluster=" + place.name + "=" + place.url + "," + other.name + "=" + other.url}
 	c.start(place, "new")
 	place.refused(t, "already runs in cluster", "would bootstrap cluster", "--initial-cluster")
