@@ -23,7 +23,7 @@ release() { kvorum apply - "$1" --format yaml --prune --message change "${@:3}" 
 both_reject() {
 	local machine
 	for machine in "${machines[@]}"; do
-		if release "$1" "$2" --stages tag=$machine --observe 1s >"$PRIVATE/rollout.log" 2>&1; then
+		if release "$1" "$2" --stages tag=$machine --observe 1s --show-values >"$PRIVATE/rollout.log" 2>&1; then
 			echo "$machine has accepted $2" >&2
 			exit 1
 		fi
