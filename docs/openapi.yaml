@@ -190,11 +190,15 @@ paths:
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
         - {name: fence, in: query, required: true, schema: {type: string}, description: 'LOCK:TOKEN, the fence field of the grant.'}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
         - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       responses:
         "200":
           description: The key was changed.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
           description: The token does not hold the lock, or a condition is false.
@@ -209,6 +213,8 @@ paths:
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
         - {name: fence, in: query, required: true, schema: {type: string}, description: 'LOCK:TOKEN, the fence field of the grant.'}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
         - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       requestBody:
@@ -216,6 +222,8 @@ paths:
       responses:
         "200":
           description: The key was changed.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
           description: The token does not hold the lock, or a condition is false.

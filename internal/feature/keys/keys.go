@@ -18,7 +18,6 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/release/poll"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/feature/route/longpoll"
-	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -187,10 +186,7 @@ func writeIf(r *route.Request, key []byte, write txn.Op) (*pb.TxnResponse, error
 	if err != nil {
 		return nil, err
 	}
-	result, err := r.Once().Txn(r.Context(), request)
-	if kvstore.Is(err, fault.UnchangedResponseGone) { // only the branch of a false condition reads the key
-		return nil, kvstore.Errorf(http.StatusPreconditionFailed, "a condition was false at the first attempt with this Idempotency-Key")
-	}
+	result, err := txn.CommitOnce(r, request)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -36,6 +37,7 @@ func (m *Module) Routes() []route.Route {
 			route.Text("key", "Key to change.").Required(),
 			route.Text("fence", "LOCK:TOKEN, the fence field of the grant.").Required(),
 		}
+		fencedHeaders  = slices.Concat(route.IdempotencyHeaders, txn.Conditions)
 		fencedStatuses = map[int]string{200: "The key was changed.", 412: "The token does not hold the lock, or a condition is false."}
 	)
 	const lost, tooManyWaiters = "The lock was lost.", "The limit lock-waiters or a quota is reached."
@@ -80,13 +82,15 @@ func (m *Module) Routes() []route.Route {
 		},
 		{
 			Pattern: "PUT /api/v1/fenced", Name: "fencedPut", Summary: "Write a key while a token holds a lock",
-			Parameters: fenced, RequestHeaders: txn.Conditions, Body: route.RawBody(valueBytesMax),
+			Parameters: fenced, RequestHeaders: fencedHeaders, Body: route.RawBody(valueBytesMax),
 			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
+			Headers: []route.Parameter{route.IdempotencyResult},
 		},
 		{
 			Pattern: "DELETE /api/v1/fenced", Name: "fencedDelete", Summary: "Delete a key while a token holds a lock",
-			Parameters: fenced, RequestHeaders: txn.Conditions,
+			Parameters: fenced, RequestHeaders: fencedHeaders,
 			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
+			Headers: []route.Parameter{route.IdempotencyResult},
 		},
 	})
 }
@@ -247,6 +251,8 @@ func serveRelease(r *route.Request) (any, error) {
 	return nil, Release(r.Context(), r.Store, r.PathValue("name"), lease)
 }
 
+// serveFenced honors an Idempotency-Key only while the token holds the lock, because the transaction names the holder's key.
+// A later repetition is rejected without route.IdempotencyResult, so its client knows that the first outcome is unknown.
 func serveFenced(r *route.Request) (any, error) {
 	fence, err := ParseFence(r.Params.Get("fence"))
 	if err != nil {
@@ -275,7 +281,7 @@ func serveFenced(r *route.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	result, err := r.Store.KV.Txn(r.Context(), txn.If(txn.Created(holder, fence.Token), write))
+	result, err := txn.CommitOnce(r, txn.If(txn.Created(holder, fence.Token), write))
 	if err != nil {
 		return nil, err
 	}

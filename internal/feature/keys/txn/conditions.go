@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/route"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
 // Conditions are the headers of the routes that honor conditions on a key (RFC 9110, section 13).
@@ -86,6 +87,15 @@ func WriteIf(h http.Header, key []byte, write Op) (*pb.TxnRequest, error) {
 		txn = &pb.TxnRequest{Compare: matchesNone(h, route.IfMatch, key), Success: []Op{read}, Failure: []Op{Nested(txn)}}
 	}
 	return txn, nil
+}
+
+// CommitOnce executes a transaction of WriteIf, which may be nested in others, with the Idempotency-Key of the request.
+func CommitOnce(r *route.Request, request *pb.TxnRequest) (*pb.TxnResponse, error) {
+	result, err := r.Once().Txn(r.Context(), request)
+	if kvstore.Is(err, fault.UnchangedResponseGone) { // only the branch of a false condition reads the key
+		return nil, kvstore.Errorf(http.StatusPreconditionFailed, "a condition was false at the first attempt with this Idempotency-Key")
+	}
+	return result, err
 }
 
 // Written returns the response of the write in a transaction of WriteIf, which may be nested in others, or the error of
