@@ -51,7 +51,7 @@ export interface ClientOptions {
 }
 
 export interface Abortable {
-  /** Rejects the call with the signal's reason. A write may have been applied. */
+  /** Rejects the call with the signal's reason. A write gets no further attempt, but may have been applied. */
   signal?: AbortSignal;
 }
 
@@ -127,7 +127,7 @@ export interface RegisterOptions {
 /** A successful response. */
 export interface Response {
   readonly body: Buffer;
-  /** The body as UTF-8. */
+  /** The body as UTF-8. It throws a `TypeError` for other bytes. */
   readonly text: string;
   readonly headers: Headers;
 }
@@ -137,6 +137,9 @@ export interface Response {
  *
  * Requests are repeated for 30 s while the cluster is unavailable, and then reject with an {@link UnavailableError}.
  * Other failures are a {@link RejectedError}. The event loop sends all renewals, so the application must not block it.
+ *
+ * An unknown option or a surplus argument is a `TypeError`. So is a value that is not UTF-8, and such a job fails, unless the call has
+ * the option `binary`.
  *
  * The promise of a callback is awaited, and a generator is refused. Invalid arguments of `follow`, `register`, `lock` and `work`
  * are a `TypeError` or `RangeError` of the call. Background work repeats a request that the server rejects, and logs an error.
@@ -243,12 +246,12 @@ export class KvorumError extends Error {
   readonly details: Record<string, unknown>;
 }
 
-/** The cluster did not serve a request within the time for retries. A write may have been applied. */
+/** The retries of a request have ended without its outcome. A write may have been applied. */
 export class UnavailableError extends KvorumError {
   readonly name: 'UnavailableError';
 }
 
-/** The server rejected a request, for example for a missing permission. The client does not repeat it. */
+/** The server rejected a request, for example for a missing permission. A write was not applied. */
 export class RejectedError extends KvorumError {
   readonly name: 'RejectedError';
 }

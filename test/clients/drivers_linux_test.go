@@ -29,6 +29,9 @@ import (
 //	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and never ends
 //	check NAME                                 calls the check of a lock, or of a queue's last job
 //	entry KEY, put KEY VALUE REVISION [FENCE], delete KEY REVISION
+//	get KEY, call METHOD PATH KEY              read the value or response as text
+//	enqueue QUEUE [OPTION]                     gives the option the value 1
+//	invoke METHOD ARGUMENTS                    in Node, calls a method with the arguments in a JSON array
 //	close                                      in Java, it fails if a thread remains
 //
 // APPLY, HEALTH and STYLE are the style of a callback; see callbackStyles. apply throws for the value "rejected". health returns false

@@ -4,8 +4,6 @@ package clients
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,7 +38,12 @@ var rules = []rule{
 	{name: "the wait for a lock", check: checkLockWait, lastRelease: true},
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
 	{name: "many jobs", check: checkManyJobs, lastRelease: true},
-	{name: "uncertain jobs", check: checkUncertainJobs, except: "go"}, // it does not use HTTP
+	{name: "an invalid job among many", check: checkInvalidJob},
+	{name: "uncertain writes", check: checkUncertainWrites, except: "go"}, // it does not use HTTP
+	{name: "a lost response to a fenced write", check: checkRepeatedFencedWrite, except: "go"},
+	{name: "bytes that are not text", check: checkBinary, except: "go"},             // it delivers only bytes
+	{name: "an unknown option", check: checkUnknownOption, except: "go"},            // it does not compile
+	{name: "ignorable arguments", check: checkSignatures, except: "python java go"}, // these languages check them
 	{name: "a broken worker", check: checkBrokenWorker},
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
@@ -122,41 +125,6 @@ func checkManyJobs(d driver) {
 	d.admin.Want("GET queues/"+d.id+"/jobs/502", "", 200, "503")
 	if got := d.send("many", d.id+"-invalid", "3", "5000")(); strings.HasPrefix(got, "ok") {
 		d.t.Errorf("a job with too many attempts yields %q", got)
-	}
-}
-
-// checkUncertainJobs requires that jobs are reported as refused only if no attempt can have added them.
-func checkUncertainJobs(d driver) {
-	cases := []struct {
-		statuses []int // of the attempts
-		want     string
-	}{
-		{[]int{403}, "refused"},
-		{[]int{507}, "refused"},
-		{[]int{503, 403}, "uncertain"},
-		{[]int{500}, "uncertain"},
-		{[]int{408}, "uncertain"},
-		{[]int{499}, "uncertain"},
-		{[]int{520}, "uncertain"},
-	}
-	statuses := make(chan int, 2)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		select {
-		case status := <-statuses:
-			w.WriteHeader(status)
-		default:
-			d.t.Error("a rejected request was repeated")
-		}
-	}))
-	defer server.Close()
-	other := d.another(server.URL)
-	for _, c := range cases {
-		for _, status := range c.statuses {
-			statuses <- status
-		}
-		if got := other.send("many", d.id, "3", "1")(); !strings.Contains(got, "the first that is "+c.want) {
-			d.t.Errorf("the statuses %v yield %q, want %s", c.statuses, got, c.want)
-		}
 	}
 }
 

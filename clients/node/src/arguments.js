@@ -1,5 +1,5 @@
-// Checks of the arguments of background work, whose rejection by the server could only be logged. They accept everything that the
-// server accepts. Like a request, they convert each value to text.
+// Checks of the arguments that JavaScript would ignore, and of those of background work, whose rejection by the server could only be
+// logged. The latter accept everything that the server accepts. Like a request, they convert each value to text.
 'use strict';
 
 const { net } = require('./builtins.js');
@@ -7,6 +7,55 @@ const { net } = require('./builtins.js');
 const LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
 const HOST_LABEL = /^\w([\w-]{0,61}\w)?$/;
 const RELEASES = '/kvorum/releases/';
+
+/**
+ * The parameters of each method, and the names in the object of options that may follow them.
+ * @satisfies {Record<string, {parameters: string[], options?: string[]}>}
+ */
+const SIGNATURES = {
+  Client: { parameters: ['url', 'user'], options: ['ca', 'cert', 'key', 'logger'] },
+  call: { parameters: ['method', 'path', 'query'], options: ['body', 'retryFor', 'signal'] },
+  get: { parameters: ['key'], options: ['binary', 'signal'] },
+  entry: { parameters: ['key'], options: ['binary', 'signal'] },
+  put: { parameters: ['key', 'value'], options: ['ttl', 'fence', 'ifRevision', 'signal'] },
+  delete: { parameters: ['key'], options: ['ifRevision', 'signal'] },
+  enqueue: { parameters: ['queue', 'job'], options: ['delay', 'attempts', 'id', 'signal'] },
+  enqueueAll: { parameters: ['queue', 'jobs'] },
+  follow: { parameters: ['prefix', 'machine', 'cache', 'apply', 'health'], options: ['tags'] },
+  register: { parameters: ['service', 'instance', 'addr'], options: ['tags'] },
+  resolve: { parameters: ['service'], options: ['signal'] },
+  lock: { parameters: ['name', 'action'], options: ['ttl', 'wait', 'signal'] },
+  work: { parameters: ['queue', 'handle'], options: ['binary', 'ttl'] },
+  close: { parameters: [] },
+};
+
+/**
+ * Throws for a surplus argument or an unknown option. Ignoring one could make a write unconditional, for example.
+ * @param {keyof typeof SIGNATURES} method
+ * @param {IArguments} given
+ */
+function checkCall(method, given) {
+  /** @type {{parameters: string[], options?: string[]}} */ const { parameters, options } = SIGNATURES[method];
+  const all = options ? [...parameters, 'options'] : parameters;
+  if ([...given].slice(all.length).some(surplus => surplus !== undefined)) {
+    throw new TypeError(`too many arguments; call ${method}(${all.join(', ')})`);
+  }
+  if (options) checkOptions(method, given[parameters.length] ?? {}, options);
+}
+
+/**
+ * @param {string} owner
+ * @param {object} options
+ * @param {string[]} known
+ */
+function checkOptions(owner, options, known) {
+  // Unlike a comparison of prototypes, this accepts the objects of another realm. It refuses an array, a Map and a bare signal.
+  if (Object.prototype.toString.call(options) !== '[object Object]') {
+    throw new TypeError(`the options of ${owner} must be an object, as in { ${known.join(', ')} }`);
+  }
+  const unknown = Object.keys(options).find(name => !known.includes(name));
+  if (unknown !== undefined) throw new TypeError(`${owner} has no option ${JSON.stringify(unknown)}; it has ${known.join(', ')}`);
+}
 
 /**
  * @param {string} what
@@ -96,7 +145,7 @@ function instanceTags(options) {
  */
 function tagsOf(options, limit) {
   const tags = options?.tags ?? [];
-  if (typeof options === 'string' || Array.isArray(options) || !Array.isArray(tags) || tags.some(tag => typeof tag !== 'string')) {
+  if (!Array.isArray(tags) || tags.some(tag => typeof tag !== 'string')) {
     throw new TypeError("the option tags must be an array of strings, as in { tags: ['canary'] }");
   }
   if (tags.length > limit) throw new RangeError(`there must be at most ${limit} tags`);
@@ -113,4 +162,16 @@ function checkWait(wait) {
   if (typeof wait !== 'number' || !(wait >= 0)) throw invalid('wait', wait, 'use a number of seconds that is not negative');
 }
 
-module.exports = { checkAddress, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, checkWait, instanceTags, machineTags };
+module.exports = {
+  checkAddress,
+  checkCall,
+  checkFolder,
+  checkLabel,
+  checkMachine,
+  checkOptions,
+  checkQueue,
+  checkTTL,
+  checkWait,
+  instanceTags,
+  machineTags,
+};

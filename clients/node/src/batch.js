@@ -2,8 +2,9 @@
 
 /** @import { Data, Enqueued, Job } from '../index.js' */
 /** @import { Transport } from './transport.js' */
+const { checkOptions } = require('./arguments.js');
 const { crypto } = require('./builtins.js');
-const { EnqueueError, KvorumError, isUncertain } = require('./errors.js');
+const { EnqueueError, KvorumError, UnavailableError } = require('./errors.js');
 const { RETRY } = require('./timing.js');
 const { checkData, pathOf } = require('./transport.js');
 
@@ -37,7 +38,9 @@ async function enqueueAll(transport, queue, given) {
     } catch (error) {
       if (!(error instanceof KvorumError)) throw error;
       cause = error;
-      /** @type {Enqueued} */ const result = { status: isUncertain(error) ? 'uncertain' : 'refused', error: error.message };
+      // The server knows only the index of an invalid job in its request.
+      const text = error.message.replace(/(?<=jobs\[)\d+(?=\])/, index => String(results.length + Number(index)));
+      /** @type {Enqueued} */ const result = { status: error instanceof UnavailableError ? 'uncertain' : 'refused', error: text };
       results.push(...next.map(() => result));
     }
   }
@@ -56,8 +59,10 @@ function prepare(given) {
   if (isData(given)) throw new TypeError('enqueueAll needs an array of jobs; for one job, use enqueue');
   const prefix = crypto.randomUUID();
   return [...given].map((one, index) => {
-    const { body, delay, attempts, id } = /** @type {Job} */ (isData(one) ? { body: one } : Object(one));
+    const job = /** @type {Job} */ (isData(one) ? { body: one } : Object(one));
+    const { body, delay, attempts, id } = job;
     checkData(body);
+    checkOptions(`jobs[${index}]`, job, ['body', 'delay', 'attempts', 'id']);
     if (Number.isNaN(delay) || Number.isNaN(attempts)) throw new RangeError(`jobs[${index}] has an option that is NaN`); // JSON would omit it
     const bytes = Buffer.from(body);
     if (bytes.length > JOB_BYTES_MAX) throw new RangeError(`jobs[${index}] is larger than 256 KiB`);
@@ -75,7 +80,7 @@ async function sendBatch(transport, path, pending) {
   const jobs = pending.map(({ body, delay, attempts, id, idTTL }) => {
     return { body_base64: body.toString('base64'), delay_seconds: delay, attempts, id, id_ttl_seconds: idTTL };
   });
-  return JSON.parse((await transport.send('POST', `${path}/jobs`, {}, { body: JSON.stringify({ jobs }) })).text).results;
+  return JSON.parse((await transport.write('POST', `${path}/jobs`, {}, { body: JSON.stringify({ jobs }) })).text).results;
 }
 
 module.exports = { enqueueAll };

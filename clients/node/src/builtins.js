@@ -2,6 +2,7 @@
 'use strict';
 
 module.exports = {
+  buffer: process.getBuiltinModule('node:buffer'),
   crypto: process.getBuiltinModule('node:crypto'),
   dns: process.getBuiltinModule('node:dns'),
   events: process.getBuiltinModule('node:events'),

@@ -1,7 +1,7 @@
 'use strict';
 
 /** @import * as api from '../index.js' */
-const { checkAddress, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, instanceTags, machineTags } = require('./arguments.js');
+const { checkAddress, checkCall, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, instanceTags, machineTags } = require('./arguments.js');
 const { enqueueAll } = require('./batch.js');
 const { crypto } = require('./builtins.js');
 const { awaited } = require('./callback.js');
@@ -12,8 +12,10 @@ const { Participant } = require('./process.js');
 const { Resolver } = require('./resolver.js');
 const { Tasks } = require('./tasks.js');
 const { BRIEF_RETRY, RETRY, TTL } = require('./timing.js');
-const { Transport, checkData, pathOf } = require('./transport.js');
+const { Transport, checkData, pathOf, textOf } = require('./transport.js');
 const { Worker } = require('./worker.js');
+
+const USE_BINARY = 'pass { binary: true } to get its bytes';
 
 /**
  * ../index.d.ts documents the methods.
@@ -30,14 +32,17 @@ class Client {
    * @param {api.ClientOptions} [options]
    */
   constructor(url, user, { ca, cert, key, logger = console } = {}) {
+    checkCall('Client', arguments);
     this.#tasks = new Tasks(logger);
     this.#transport = new Transport(url, user, { ca, cert, key }, this.#tasks.closing);
     this.#resolver = new Resolver(this.#transport, this.#tasks);
   }
 
   /** @type {api.Client['call']} */
-  call(method, path, query, { body, retryFor, signal } = {}) {
-    return this.#transport.send(method, path, query, { body, retryFor, signal });
+  async call(method, path, query, { body, retryFor, signal } = {}) {
+    checkCall('call', arguments);
+    const isRead = /^(GET|HEAD)$/i.test(method);
+    return this.#transport[isRead ? 'send' : 'write'](method, path, query, { body, retryFor, signal });
   }
 
   /**
@@ -46,6 +51,7 @@ class Client {
    * @returns {Promise<any>} its type depends on binary
    */
   async get(key, options) {
+    checkCall('get', arguments);
     return (await this.entry(key, options))?.value;
   }
 
@@ -55,9 +61,11 @@ class Client {
    * @returns {Promise<api.Entry<any> | undefined>} the type of its value depends on binary
    */
   async entry(key, { binary, signal } = {}) {
+    checkCall('entry', arguments);
     try {
       const response = await this.call('GET', 'kv', { key }, { signal });
-      return { value: binary ? response.body : response.text, revision: Number(response.headers.get('Kvorum-Revision')) };
+      const value = binary ? response.body : textOf(response.body, `the value of ${key}`, USE_BINARY);
+      return { value, revision: Number(response.headers.get('Kvorum-Revision')) };
     } catch (error) {
       // Without details, the server has no such route.
       if (error instanceof RejectedError && error.status === 404 && error.details.error) return undefined;
@@ -67,12 +75,14 @@ class Client {
 
   /** @type {api.Client['put']} */
   async put(key, value, options = {}) {
+    checkCall('put', arguments);
     checkData(value);
     return (await this.#write('PUT', { key, ttl: options.ttl, fence: options.fence }, options, value)).revision;
   }
 
   /** @type {api.Client['delete']} */
   async delete(key, options = {}) {
+    checkCall('delete', arguments);
     return (await this.#write('DELETE', { key }, options)).deleted;
   }
 
@@ -88,7 +98,7 @@ class Client {
     const path = isFenced ? 'fenced' : 'kv';
     const headers = conditionOf(options);
     try {
-      return JSON.parse((await this.#transport.send(method, path, query, { body, headers, signal })).text);
+      return JSON.parse((await this.#transport.write(method, path, query, { body, headers, signal })).text);
     } catch (error) {
       // With a fence, the lock may be lost. A loop that retries after a conflict would then never end.
       throw error instanceof RejectedError && error.status === 412 && !isFenced ? new ConflictError(error.message, error) : error;
@@ -97,6 +107,7 @@ class Client {
 
   /** @type {api.Client['enqueue']} */
   async enqueue(queue, job, { delay, attempts, id, signal } = {}) {
+    checkCall('enqueue', arguments);
     checkData(job);
     // Unlike the idempotency key, an ID also recognizes a repetition after a cutover.
     const identity = id === undefined ? { id: crypto.randomUUID(), id_ttl: RETRY + 60 } : { id };
@@ -105,12 +116,14 @@ class Client {
   }
 
   /** @type {api.Client['enqueueAll']} */
-  enqueueAll(queue, jobs) {
+  async enqueueAll(queue, jobs) {
+    checkCall('enqueueAll', arguments);
     return enqueueAll(this.#transport, queue, jobs);
   }
 
   /** @type {api.Client['follow']} */
   async follow(prefix, machine, cache, apply, health = () => {}, options = {}) {
+    checkCall('follow', arguments);
     checkFolder(prefix);
     checkMachine(machine);
     const callbacks = { apply: awaited('apply', apply), health: awaited('health', health) };
@@ -119,6 +132,7 @@ class Client {
 
   /** @type {api.Client['register']} */
   register(service, instance, addr, options) {
+    checkCall('register', arguments);
     checkLabel('service', service);
     checkLabel('instance', instance);
     checkAddress(addr);
@@ -133,12 +147,14 @@ class Client {
   }
 
   /** @type {api.Client['resolve']} */
-  resolve(service, { signal } = {}) {
+  async resolve(service, { signal } = {}) {
+    checkCall('resolve', arguments);
     return this.#resolver.resolve(service, signal);
   }
 
   /** @type {api.Client['lock']} */
   async lock(name, action, options = {}) {
+    checkCall('lock', arguments);
     return withLock(this.#transport, this.#tasks.closing, name, awaited('the action of a lock', action), options);
   }
 
@@ -148,13 +164,16 @@ class Client {
    * @param {api.WorkOptions & {binary?: boolean}} [options]
    */
   work(queue, handle, { binary, ttl = TTL } = {}) {
+    checkCall('work', arguments);
     checkQueue(queue);
     checkTTL(ttl);
     const run = awaited('the handler', handle);
-    new Worker(this.#transport, this.#tasks, queue, ttl, (job, check) => run(binary ? job : job.toString(), check)).start();
+    const decode = (/** @type {Buffer} */ job) => (binary ? job : textOf(job, 'the job', USE_BINARY));
+    new Worker(this.#transport, this.#tasks, queue, ttl, (job, check) => run(decode(job), check)).start();
   }
 
   async close() {
+    checkCall('close', arguments);
     await this.#tasks.close();
     this.#transport.close();
   }

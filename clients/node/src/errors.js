@@ -56,19 +56,6 @@ class ClosedError extends Error {
   }
 }
 
-/** The errors of requests that had an earlier attempt, whose outcome is unknown. */
-const afterAttempt = new WeakSet();
-
-/**
- * Returns whether a write may have been applied despite an error. A balancer may send 408 or 499 after it has forwarded one.
- * @param {KvorumError} error
- */
-function isUncertain(error) {
-  const { status = 0 } = error;
-  const isRefusal = status === 507 || (status >= 400 && status < 500 && status !== 408 && status !== 499);
-  return error instanceof UnavailableError || !isRefusal || afterAttempt.has(error);
-}
-
 /** A callback returns work that the client cannot run. */
 class UnfinishedError extends TypeError {}
 
@@ -139,7 +126,5 @@ exports.RejectedError = RejectedError;
 exports.UnavailableError = UnavailableError;
 exports.UnfinishedError = UnfinishedError;
 exports.Unhealthy = Unhealthy;
-exports.afterAttempt = afterAttempt;
 exports.describe = describe;
 exports.failureOf = failureOf;
-exports.isUncertain = isUncertain;

@@ -2,12 +2,13 @@
 
 /** @import { Data, Query, Response } from '../index.js' */
 /** @import { Attempt, Credentials } from './connections.js' */
-const { crypto, util } = require('./builtins.js');
+const { buffer, crypto, util } = require('./builtins.js');
 const { Connections } = require('./connections.js');
-const { RejectedError, UnavailableError, afterAttempt, describe } = require('./errors.js');
+const { RejectedError, UnavailableError, describe } = require('./errors.js');
 const { FINAL_RETRY, RETRY, TIMEOUT, now, pause } = require('./timing.js');
 
-const TRANSIENT = [502, 503, 504];
+/** The rejections that hold for all attempts of their request, so that none of those was applied. */
+const coversAllAttempts = new WeakSet();
 
 /** @type {Record<string, number>} */
 const SECONDS_BY_UNIT = { '': 1, ms: 0.001, s: 1, m: 60, h: 3600 };
@@ -65,16 +66,33 @@ class Transport {
     const headers = { ...this.#login, ...options.headers, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
     const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, ref };
     const deadline = now() + retryFor;
-    for (let delay = 0.05, isRepeated = false; ; delay = Math.min(2 * delay, 0.5), isRepeated = true) {
+    for (let delay = 0.05, mayBeApplied = false; ; delay = Math.min(2 * delay, 0.5)) {
       signal?.throwIfAborted();
       try {
         return await this.#attempt(url, attempt);
       } catch (error) {
         signal?.throwIfAborted();
-        if (isRepeated && error instanceof RejectedError) afterAttempt.add(error);
+        if (!mayBeApplied && error instanceof RejectedError) coversAllAttempts.add(error);
+        mayBeApplied ||= error.cause?.code !== 'ECONNREFUSED';
         if (!(error instanceof UnavailableError) || now() >= deadline || (this.#closing.aborted && !final)) throw error;
       }
       await pause((delay * (1 + Math.random())) / 2, { signal, ref });
+    }
+  }
+
+  /**
+   * Sends a write of the application, which must not see a RejectedError if any attempt may have been applied.
+   * @param {string} method
+   * @param {string} path
+   * @param {Query} [query]
+   * @param {SendOptions} [options]
+   */
+  async write(method, path, query, options) {
+    try {
+      return await this.send(method, path, query, options);
+    } catch (error) {
+      if (!(error instanceof RejectedError) || coversAllAttempts.has(error)) throw error;
+      throw new UnavailableError(`the write may have been applied, although its repetition has failed: ${error.message}`, error);
     }
   }
 
@@ -103,12 +121,16 @@ class Transport {
     const { status, headers, body } = await this.#connections.exchange(url, attempt).catch(cause => {
       throw new UnavailableError(`${request}: ${cause.message || cause.code || describe(cause)}`, { cause });
     });
-    if (status >= 300) throw errorOf(request, status, body);
+    if (status >= 300) {
+      const error = errorOf(request, status, body);
+      if (status === 412 && headers['kvorum-idempotency']) coversAllAttempts.add(error); // the cluster has recorded the false condition
+      throw error;
+    }
     return {
       status,
       body,
       get text() {
-        return body.toString();
+        return textOf(body, `the response to ${request}`, 'read its body instead');
       },
       headers: new Headers(Object.entries(headers).map(([name, value]) => [name, String(value)])),
     };
@@ -135,12 +157,31 @@ function checkData(data) {
 }
 
 /**
+ * Decodes UTF-8. It throws for other bytes, which Buffer's toString would silently replace.
+ * @param {Buffer} bytes
+ * @param {string} what
+ * @param {string} remedy
+ */
+function textOf(bytes, what, remedy) {
+  if (!buffer.isUtf8(bytes)) throw new TypeError(`${what} is not UTF-8 text; ${remedy}`);
+  return bytes.toString();
+}
+
+/**
  * Converts a parameter such as 5 or "1m30s".
  * @param {unknown} duration
  */
 function secondsOf(duration) {
   const parts = [...String(duration).matchAll(/(\d*\.?\d+)(ms|s|m|h|)/g)];
   return parts.reduce((sum, [, number, unit]) => sum + Number(number) * SECONDS_BY_UNIT[unit], 0);
+}
+
+/**
+ * Returns whether a status leaves the outcome unknown. A balancer may send any of these after it has forwarded the request.
+ * @param {number} status
+ */
+function isTransient(status) {
+  return status === 408 || status === 499 || (status >= 500 && status !== 501 && status !== 507);
 }
 
 /**
@@ -152,7 +193,7 @@ function errorOf(request, status, body) {
   const details = parseError(body);
   let text = details?.error ?? `status ${status} ${body.toString('utf8', 0, 200)}`.trim();
   if (details?.grants) text += `; to permit it: ${details.grants.join(' && ')}`;
-  const Kind = TRANSIENT.includes(status) ? UnavailableError : RejectedError;
+  const Kind = isTransient(status) ? UnavailableError : RejectedError;
   return new Kind(`${request}: ${text}`, { status, details });
 }
 
@@ -173,3 +214,4 @@ function parseError(body) {
 exports.Transport = Transport;
 exports.checkData = checkData;
 exports.pathOf = pathOf;
+exports.textOf = textOf;

@@ -46,6 +46,29 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         while await self.client.resolve(self.name) != ["10.0.0.1:80"]:
             await asyncio.sleep(0.05)
 
+    async def test_a_cancelled_write_gets_no_further_attempt(self):
+        attempts = asyncio.Queue()
+        server = await asyncio.start_server(lambda *streams: attempts.put_nowait(streams), "127.0.0.1", 0)
+        self.addCleanup(server.close)
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        for method, *args in (
+            ("put", "k", "v"),
+            ("delete", "k"),
+            ("enqueue", "q", "j"),
+            ("enqueue_all", "q", ["j"]),
+            ("call", "PUT", "kv"),
+        ):
+            async with kvorum.aio.Client(url) as client:
+                write = asyncio.create_task(getattr(client, method)(*args))
+                reader, writer = await soon(attempts.get())
+                await reader.readline()
+                write.cancel()
+                await asyncio.wait([write])
+                writer.close()  # the attempt fails
+                for pool in client._pools.values():
+                    await soon(asyncio.to_thread(pool.shutdown))
+                self.assertTrue(attempts.empty(), method)
+
     async def test_callbacks_run_on_the_loop_and_are_awaited(self):
         prefix, loops, config = new_folder("good"), set(), {}
 

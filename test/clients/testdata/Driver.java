@@ -76,6 +76,9 @@ final class Driver {
                 var fence = args.size() > 3 ? Map.of("fence", args.get(3)) : Map.<String, String>of();
                 return client.putIf(args.get(0), args.get(1), Long.parseLong(args.get(2)), fence);
             }
+            case "get" -> client.get(args.get(0));
+            case "call" -> client.call(args.get(0), args.get(1), Map.of("key", args.get(2)), "");
+            case "enqueue" -> client.enqueue(args.get(0), "job", args.size() > 1 ? Map.of(args.get(1), "1") : Map.of());
             case "delete" -> client.deleteIf(args.get(0), Long.parseLong(args.get(1)));
             case "many" -> {
                 var jobs = new ArrayList<>(List.of(Job.of("1").id("a\"b"), Job.of("2").id("a\"b")));
@@ -151,6 +154,12 @@ final class Driver {
         switch (style) {
             case "plain" -> client.work(queue, ttl, (job, check) -> handle(queue, job, check));
             case "future" -> client.workAsync(queue, ttl, (job, check) -> late(() -> handle(queue, job, check)));
+            case "future-work" -> client.work(queue, (job, check) -> late(() -> handle(queue, job, (Kvorum.Claim) check)));
+            case "future-ttl" -> client.work(queue, ttl, (job, check) -> late(() -> handle(queue, job, check)).minimalCompletionStage());
+            case "future-bytes" -> client.workBytes(queue, (job, check) -> late(() -> handle(queue, new String(job, UTF_8), (Kvorum.Claim) check)));
+            case "future-bytes-ttl" -> client.workBytes(queue, ttl, (job, check) -> {
+                return late(() -> handle(queue, new String(job, UTF_8), check));
+            });
             default -> client.work(queue, null);
         }
     }

@@ -89,6 +89,10 @@ const commands = {
   check: name => checks[name](),
   entry: key => client.entry(key).then(found => (found ? `${found.value} ${found.revision}` : 'none')),
   put: (key, value, revision, fence) => client.put(key, value, { ifRevision: revision ? Number(revision) : undefined, fence }),
+  get: key => client.get(key),
+  call: async (method, path, key) => (await client.call(method, path, { key })).text,
+  enqueue: (queue, ...names) => client.enqueue(queue, 'job', Object.fromEntries(names.map(name => [name, 1]))),
+  invoke: (method, args) => /** @type {any} */ (client)[method](...JSON.parse(args)),
   delete: (key, revision) => client.delete(key, { ifRevision: Number(revision) }),
   many: async (queue, count, attempts) => {
     const jobs = Array.from({ length: Number(count) }, (_, i) => ({ body: String(i + 1), id: i < 2 ? 'a"b' : i < 4 ? null : undefined }));

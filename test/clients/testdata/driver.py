@@ -105,6 +105,11 @@ def entry(key: str) -> str:
     return f"{found.value.decode()} {found.revision}" if found else "none"
 
 
+def enqueue(queue: str, *names: str) -> int:
+    options: dict[str, Any] = dict.fromkeys(names, 1)
+    return client.enqueue(queue, "job", **options)
+
+
 def many(queue: str, count: str, attempts: str) -> str:
     jobs = [kvorum.Job(str(i), id='a"b' if i <= 2 else None) for i in range(1, int(count))]
     results = client.enqueue_all(queue, [*jobs, kvorum.Job(count, attempts=int(attempts))])
@@ -122,6 +127,9 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "many": many,
     "entry": entry,
     "put": lambda key, value, revision, fence=None: client.put(key, value, if_revision=int(revision), fence=fence),
+    "get": lambda key: client.get(key, encoding="utf-8"),
+    "call": lambda method, path, key: client.call(method, path, key=key),
+    "enqueue": enqueue,
     "delete": lambda key, revision: client.delete(key, if_revision=int(revision)),
     "close": client.close,
 }

@@ -32,6 +32,7 @@ async function checkErrors() {
   await assert.rejects(unreachable.resolve('node'), UnavailableError);
   await assert.rejects(unreachable.get('/a', { signal: AbortSignal.timeout(100) }), { name: 'TimeoutError' });
   assert.throws(() => new Client('127.0.0.1:1'), TypeError);
+  assert.throws(() => new Client(url, '', /** @type {any} */ ({ timeout: 1 })), /no option "timeout"/);
   const notData = { name: 'TypeError', message: /string or a Uint8Array/ };
   for (const value of /** @type {any[]} */ ([undefined, null, new ArrayBuffer(1)])) {
     await assert.rejects(client.put('/probe/node/invalid', value), notData);

@@ -1,12 +1,13 @@
 """Adds many jobs in few requests."""
 
 import json
+import re
 import uuid
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
-from ._errors import Error, is_uncertain
+from ._errors import Error, UnavailableError
 from ._timing import RETRY
 from ._transport import Transport, bytes_of, path_of
 
@@ -66,6 +67,11 @@ def enqueue_all(transport: Transport, queue: str, given: Iterable[bytes | str | 
     return results
 
 
+def _renumber(message: str, first: int) -> str:
+    """Name an invalid job by its index in the call. The server knows only its index in the request."""
+    return re.sub(r"jobs\[(\d+)\]", lambda match: f"jobs[{first + int(match[1])}]", message, count=1)
+
+
 class _Sender:
     """Sends each request once the outcome of the previous one is known, so that the jobs keep their order."""
 
@@ -84,7 +90,9 @@ class _Sender:
                 self._send(indexes)
             except Error as error:
                 self.status = error.status
-                self.results += [Enqueued("uncertain" if is_uncertain(error) else "refused", None, str(error))] * len(indexes)
+                text = _renumber(str(error), indexes[0])
+                result = Enqueued("uncertain" if isinstance(error, UnavailableError) else "refused", None, text)
+                self.results += [result] * len(indexes)
                 break
         not_sent = Enqueued("refused", None, "it was not sent, because an earlier request has failed")
         self.results += [not_sent] * (len(self._jobs) - len(self.results))
@@ -98,7 +106,7 @@ class _Sender:
 
     def _send(self, indexes: list[int]) -> None:
         request = json.dumps({"jobs": [self._fields(index) for index in indexes]})
-        results = json.loads(self._transport.send("POST", self._path + "/jobs", None, request).body)["results"]
+        results = json.loads(self._transport.write("POST", self._path + "/jobs", None, request).body)["results"]
         for index, result in zip(indexes, results, strict=False):  # the next request has the jobs without a result
             is_repeated = result["status"] == "duplicate" and self._jobs[index].id is None
             self.results.append(Enqueued("added" if is_repeated else result["status"], result.get("id"), result.get("error")))

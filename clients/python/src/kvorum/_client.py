@@ -52,7 +52,8 @@ class Client:
         All attempts have the same idempotency key, so a put, delete, enqueue or take has one effect. In the query, a list
         repeats its parameter, and None omits it.
         """
-        return self._transport.send(method, path, query, body, retry_for=retry_for)
+        send = self._transport.send if method.upper() in ("GET", "HEAD") else self._transport.write
+        return send(method, path, query, body, retry_for=retry_for)
 
     @overload
     def get(self, key: str | bytes, *, encoding: None = None) -> bytes | None: ...
@@ -64,7 +65,11 @@ class Client:
         """Return the value of a key, or None if it does not exist. With an encoding, return it as text."""
         if (entry := self.entry(key)) is None:
             return None
-        return entry.value.decode(encoding) if encoding else entry.value
+        try:
+            return entry.value.decode(encoding) if encoding else entry.value
+        except UnicodeDecodeError as error:
+            error.reason += "; omit encoding to get the bytes"
+            raise
 
     def entry(self, key: str | bytes) -> Entry | None:
         """Return the value of a key with its revision, or None if it does not exist."""
@@ -107,7 +112,7 @@ class Client:
         # Unlike the idempotency key, an ID also recognizes a repetition after a cutover.
         identity = {"id": str(uuid.uuid4()), "id_ttl": RETRY + 60} if id is None else {"id": id}
         query = {"delay": delay, "attempts": attempts, **identity}
-        response = self._transport.send("POST", path_of("queues", queue), query, bytes_of(job))
+        response = self._transport.write("POST", path_of("queues", queue), query, bytes_of(job))
         return int(json.loads(response.body)["id"])
 
     def enqueue_all(self, queue: str, jobs: Iterable[bytes | str | Job]) -> list[Enqueued]:

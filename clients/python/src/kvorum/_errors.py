@@ -13,18 +13,18 @@ class Error(Exception):
         super().__init__(message)
         self.status = status
         self.details = details or {}
-        self._follows_attempt = False  # an earlier attempt of the request has an unknown outcome
+        self._covers_all_attempts = True  # false if an earlier attempt of the request may have been applied
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.status, str(self), self.details)
 
 
 class UnavailableError(Error):
-    """The cluster did not serve a request within the time for retries. A write may have been applied."""
+    """The retries of a request have ended without its outcome. A write may have been applied."""
 
 
 class RejectedError(Error):
-    """The server rejected a request, for example for a missing permission. The client does not repeat it."""
+    """The server rejected a request, for example for a missing permission. A write was not applied."""
 
 
 class ConflictError(RejectedError):
@@ -44,12 +44,6 @@ class ClosedError(RuntimeError):
 
     def __init__(self, message: str = "the client is closed") -> None:
         super().__init__(message)
-
-
-def is_uncertain(error: Error) -> bool:
-    """Return whether a write may have been applied despite an error. A balancer may send 408 or 499 after forwarding it."""
-    is_refusal = error.status == 507 or (400 <= error.status < 500 and error.status not in (408, 499))
-    return isinstance(error, UnavailableError) or not is_refusal or error._follows_attempt
 
 
 def describe(error: BaseException) -> str:

@@ -31,7 +31,7 @@ def write(transport: Transport, method: str, query: Query, value: bytes | None, 
         condition = {"If-Match": f'"{if_revision}"'} if if_revision else {"If-None-Match": "*"}
     is_fenced = query.get("fence") is not None
     try:
-        return transport.send(method, "fenced" if is_fenced else "kv", query, value, headers=condition)
+        return transport.write(method, "fenced" if is_fenced else "kv", query, value, headers=condition)
     except RejectedError as error:
         if error.status == 412 and not is_fenced:  # a loop that retries conflicts must not continue without its lock
             raise ConflictError(error.status, str(error), error.details) from None

@@ -9,7 +9,9 @@ import threading
 import time
 import uuid
 from collections.abc import Mapping
+from concurrent.futures import CancelledError
 from contextlib import suppress
+from contextvars import ContextVar
 from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
@@ -22,7 +24,9 @@ from ._timing import FINAL_RETRY, RETRY, TIMEOUT
 
 Query = Mapping[str, Any]
 
-_TRANSIENT = (502, 503, 504)
+# Once the event is set, the requests of the context get no further attempt, and raise CancelledError.
+cancellation: ContextVar[threading.Event] = ContextVar("cancellation")
+
 _SECONDS_BY_UNIT = {"": 1, "ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
@@ -67,19 +71,40 @@ class Transport:
         headers = {**self._login, **(headers or {}), "Idempotency-Key": key or str(uuid.uuid4())}
         timeout += _seconds(query.get("wait", 0))
         cancel = threading.Event() if final else self._tasks.closing
-        deadline, pause, is_repeated = time.monotonic() + retry_for, 0.05, False
+        deadline, pause, may_be_applied = time.monotonic() + retry_for, 0.05, False
         pid = os.getpid()
         while True:
             _green.halt_if_copied(pid)
+            _check_cancellation()
             try:
                 return self._attempt(method, target, content, headers, timeout, abortable)
             except RejectedError as error:
-                error._follows_attempt = is_repeated
+                error._covers_all_attempts |= not may_be_applied
                 raise
-            except UnavailableError:
+            except UnavailableError as error:
+                may_be_applied |= not isinstance(error.__cause__, ConnectionRefusedError)
                 if time.monotonic() >= deadline or cancel.wait(random.uniform(pause / 2, pause)):
                     raise
-            pause, is_repeated = min(2 * pause, 0.5), True
+            pause = min(2 * pause, 0.5)
+
+    def write(
+        self,
+        method: str,
+        path: str,
+        query: Query | None = None,
+        body: bytes | str | None = None,
+        *,
+        retry_for: float = RETRY,
+        headers: Mapping[str, str] | None = None,
+    ) -> Response:
+        """Send a write of the application, which must not see RejectedError if any attempt may have been applied."""
+        try:
+            return self.send(method, path, query, body, retry_for=retry_for, headers=headers)
+        except RejectedError as error:
+            if error._covers_all_attempts:
+                raise
+            message = f"the write may have been applied, although its repetition has failed: {error}"
+            raise UnavailableError(error.status, message, error.details) from None
 
     def send_final(
         self,
@@ -108,7 +133,7 @@ class Transport:
         except (OSError, HTTPException) as cause:
             raise UnavailableError(0, f"{request}: {describe(cause)}") from cause
         if response.status >= 300:
-            raise _error(request, response.status, content)
+            raise _error(request, response.status, response.headers, content)
         return Response(content, response.headers)
 
 
@@ -126,6 +151,11 @@ def bytes_of(data: object) -> bytes:
     raise TypeError(f"a value or job must be bytes or str, not {type(data).__name__}")
 
 
+def _check_cancellation() -> None:
+    if (cancelled := cancellation.get(None)) and cancelled.is_set():
+        raise CancelledError
+
+
 def _exchange(
     connection: HTTPConnection,
     method: str,
@@ -137,6 +167,7 @@ def _exchange(
 ) -> HTTPResponse:
     if not connection.sock:
         connection.connect()
+        _check_cancellation()  # connecting may take seconds
     _green.halt_if_copied(pid)  # a copy would send the request again on its parent's connection
     try:
         connection.request(method, target, body, headers)
@@ -175,7 +206,12 @@ def _seconds(duration: object) -> float:
     return sum(float(number) * _SECONDS_BY_UNIT[unit] for number, unit in parts)
 
 
-def _error(request: str, status: int, body: bytes) -> Error:
+def _is_transient(status: int) -> bool:
+    """Return whether a status leaves the outcome unknown. A balancer may send any of these after it has forwarded the request."""
+    return status in (408, 499) or (status >= 500 and status not in (501, 507))
+
+
+def _error(request: str, status: int, headers: HTTPMessage, body: bytes) -> Error:
     try:
         details = json.loads(body)
         text = details["error"]
@@ -183,5 +219,7 @@ def _error(request: str, status: int, body: bytes) -> Error:
             text += "; to permit it: " + " && ".join(details["grants"])
     except (ValueError, KeyError, TypeError):  # the response of a load balancer, for example
         details, text = {}, f"status {status} {body[:200].decode(errors='replace')}".strip()
-    kind = UnavailableError if status in _TRANSIENT else RejectedError
-    return kind(status, f"{request}: {text}", details)
+    kind = UnavailableError if _is_transient(status) else RejectedError
+    error = kind(status, f"{request}: {text}", details)
+    error._covers_all_attempts = status == 412 and "Kvorum-Idempotency" in headers  # the cluster has recorded the false condition
+    return error

@@ -8,6 +8,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
+from contextvars import Context
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar, overload
@@ -21,7 +22,7 @@ from ._keys import Entry
 from ._lock import Lock
 from ._tasks import Tasks, log
 from ._timing import RETRY, TTL
-from ._transport import Response
+from ._transport import Response, cancellation
 from ._worker import Claim
 
 __all__ = ["Client"]
@@ -36,7 +37,8 @@ class Client:
     """A kvorum.Client for asyncio, with the same arguments, methods and exceptions; help(kvorum.Client) describes them.
 
     Callbacks run on the event loop that has passed them, and may be coroutine functions. When a lock or claim is lost, or the
-    client closes, the task that works under it is cancelled. A cancelled write may still be applied.
+    client closes, the task that works under it is cancelled. A cancelled request gets no further attempt, but one that was
+    already sent may still be applied.
     """
 
     def __init__(self, url: str, user: str | None = None, *, ssl_context: ssl.SSLContext | None = None) -> None:
@@ -141,10 +143,15 @@ class Client:
         if pool := self._pools.pop(os.getpid(), None):
             pool.shutdown(wait=False)
 
-    def _request(self, send: Callable[[], _T]) -> Awaitable[_T]:
+    async def _request(self, send: Callable[[], _T]) -> _T:
         if os.getpid() not in self._pools:
             self._pools[os.getpid()] = ThreadPoolExecutor(_REQUESTS_MAX, "kvorum: requests")
-        return asyncio.wrap_future(self._pools[os.getpid()].submit(send))
+        context, cancelled = Context(), threading.Event()
+        context.run(cancellation.set, cancelled)
+        try:
+            return await asyncio.wrap_future(self._pools[os.getpid()].submit(context.run, send))
+        finally:
+            cancelled.set()  # a repetition could otherwise overwrite a later write
 
 
 class _Done:

@@ -10,11 +10,13 @@ import java.util.List;
 import java.util.Locale;
 import java.util.StringJoiner;
 import java.util.UUID;
+import java.util.regex.Pattern;
 
 /** Adds jobs in few requests. Each is sent once the outcome of the previous one is known, so that the jobs keep their order. */
 final class Batch {
     private static final int JOBS_MAX = 500;
     private static final int BYTES_MAX = 512 << 10;
+    private static final Pattern JOB_INDEX = Pattern.compile("(?<=jobs\\[)\\d{1,9}(?=])");
 
     private final Transport transport;
     private final String path;
@@ -36,7 +38,7 @@ final class Batch {
                 sendBatch(count);
             } catch (Kvorum.Failure e) {
                 cause = e;
-                fail(count, isRefusal(e) ? Status.REFUSED : Status.UNCERTAIN, e.getMessage());
+                fail(count, e instanceof RejectedException ? Status.REFUSED : Status.UNCERTAIN, renumber(e.getMessage()));
             }
         }
         fail(jobs.size() - results.size(), Status.REFUSED, "it was not sent, because an earlier request has failed");
@@ -50,14 +52,9 @@ final class Batch {
         return List.copyOf(results);
     }
 
-    /**
-     * Returns whether a failure shows that no attempt of a request has added its jobs. A balancer may send 408 or 499 after it has
-     * forwarded the request.
-     */
-    private static boolean isRefusal(Kvorum.Failure failure) {
-        int status = failure.status;
-        boolean isFinal = status == 507 || (status >= 400 && status < 500 && status != 408 && status != 499);
-        return isFinal && failure instanceof RejectedException e && !e.followsAttempt;
+    /** Names an invalid job by its index in the call. The server knows only its index in the request. */
+    private String renumber(String message) {
+        return JOB_INDEX.matcher(message).replaceFirst(index -> String.valueOf(results.size() + Integer.parseInt(index.group())));
     }
 
     /** Returns how many jobs fit into the next request. */
@@ -78,7 +75,7 @@ final class Batch {
             body.add("{\"body_base64\":\"" + Base64.getEncoder().encodeToString(job.body) + "\",\"delay_seconds\":" + job.delaySeconds
                 + ",\"attempts\":" + job.attempts + ",\"id\":" + quote(id(i)) + ",\"id_ttl_seconds\":" + idSeconds(job) + "}");
         }
-        var response = transport.sendForJson(new Request("POST", path + "/jobs").body(body.toString().getBytes(UTF_8)));
+        var response = transport.sendForJson(new Request("POST", path + "/jobs").asWrite().body(body.toString().getBytes(UTF_8)));
         for (Object element : Json.as(List.class, response.get("results"))) { // the next request has the jobs without a result
             var result = Json.asObject(element);
             if (result.get("status").equals("refused")) fail(1, Status.REFUSED, String.valueOf(result.get("error")));

@@ -19,7 +19,10 @@ import javax.net.ssl.SSLContext;
  * A client of kvorum's HTTP API. All threads of a process can share one.
  *
  * <p>Requests are repeated for 30 s while the cluster is unavailable, and then throw an {@link UnavailableException}. Other
- * failures are a {@link RejectedException}. An interrupt cancels any call that waits. Text is UTF-8.
+ * failures are a {@link RejectedException}. An interrupt cancels any call that waits, and a write then gets no further attempt.
+ *
+ * <p>Text is UTF-8. A call that would return other bytes as text throws an {@link IllegalArgumentException}, and such a job fails.
+ * Use {@link #getBytes} and {@link #workBytes(String, BytesWork)} for those.
  *
  * <p>In a map of parameters, a {@link Duration} is a duration, and a collection repeats its parameter.
  *
@@ -79,7 +82,7 @@ public final class Kvorum implements AutoCloseable {
      */
     public HttpResponse<String> call(String method, String path, Map<String, ?> query, String body)
             throws Failure, InterruptedException {
-        return transport.send(new Request(method, path).with(query).body(body.getBytes(UTF_8)));
+        return transport.send(new Request(method, path).asWrite().with(query).body(body.getBytes(UTF_8)));
     }
 
     /**
@@ -95,7 +98,7 @@ public final class Kvorum implements AutoCloseable {
      */
     public HttpResponse<byte[]> call(String method, String path, Map<String, ?> query, byte[] body)
             throws Failure, InterruptedException {
-        return transport.sendForBytes(new Request(method, path).with(query).body(body));
+        return transport.sendForBytes(new Request(method, path).asWrite().with(query).body(body));
     }
 
     /**
@@ -107,7 +110,7 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted
      */
     public Optional<String> get(String key) throws Failure, InterruptedException {
-        return getBytes(key).map(value -> new String(value, UTF_8));
+        return getBytes(key).map(value -> Text.require(value, "the value of " + key, "getBytes"));
     }
 
     /**
@@ -289,7 +292,7 @@ public final class Kvorum implements AutoCloseable {
 
     private Map<String, Object> write(Request request) throws Failure, InterruptedException {
         try {
-            return transport.sendForJson(request);
+            return transport.sendForJson(request.asWrite());
         } catch (RejectedException e) {
             // With a fence, the lock may be lost. A loop that retries after a conflict would then never end.
             throw e.status == 412 && request.path.equals("kv") ? new ConflictException(e) : e;
@@ -348,7 +351,7 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted
      */
     public long enqueue(String queue, byte[] job, Map<String, ?> parameters) throws Failure, InterruptedException {
-        var request = new Request("POST", Request.pathOf("queues", queue)).body(job);
+        var request = new Request("POST", Request.pathOf("queues", queue)).asWrite().body(job);
         if (!parameters.containsKey("id")) { // unlike the idempotency key, an ID also recognizes a repetition after a cutover
             request.with("id", UUID.randomUUID()).with("id_ttl", Timing.RETRY.plusMinutes(1));
         }
@@ -518,8 +521,7 @@ public final class Kvorum implements AutoCloseable {
      * Works on one job at a time on a background thread, until {@link #close}. Returns at once.
      *
      * <p>The job is acknowledged when the work returns. After any exception or error, the job is retried and the worker continues.
-     * It pauses between jobs while they keep failing and other workers succeed. For work that returns a future, use
-     * {@link #workAsync(String, AsyncHandler)}.
+     * It pauses between jobs while they keep failing and other workers succeed.
      *
      * @param queue the name of the queue
      * @param work receives the job
@@ -527,6 +529,16 @@ public final class Kvorum implements AutoCloseable {
      */
     public void work(String queue, Work work) {
         work(queue, Timing.TTL, Arguments.present("handler", work)::run);
+    }
+
+    /**
+     * Works on jobs as {@link #work(String, Work)} does, and awaits a future that the work returns.
+     *
+     * @param queue the name of the queue
+     * @param work receives the job
+     */
+    public void work(String queue, Work.Returning work) {
+        work(queue, (Work) work);
     }
 
     /**
@@ -538,7 +550,20 @@ public final class Kvorum implements AutoCloseable {
      */
     public void work(String queue, Duration ttl, Handler<String> handler) {
         Arguments.present("handler", handler);
-        workBytes(queue, ttl, (job, check) -> handler.run(new String(job, UTF_8), check));
+        workBytes(queue, ttl, (job, check) -> {
+            handler.run(Text.require(job, "the job", "workBytes"), check);
+        });
+    }
+
+    /**
+     * Works on jobs as {@link #work(String, Duration, Handler)} does, and awaits a future that the handler returns.
+     *
+     * @param queue the name of the queue
+     * @param ttl the whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again
+     * @param handler receives the job
+     */
+    public void work(String queue, Duration ttl, Handler.Returning<String> handler) {
+        work(queue, ttl, (Handler<String>) handler);
     }
 
     /**
@@ -574,6 +599,16 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
+     * Works on jobs as {@link #workBytes(String, BytesWork)} does, and awaits a future that the work returns.
+     *
+     * @param queue the name of the queue
+     * @param work receives the job
+     */
+    public void workBytes(String queue, BytesWork.Returning work) {
+        workBytes(queue, (BytesWork) work);
+    }
+
+    /**
      * Works on jobs as {@link #work(String, Duration, Handler)} does, with their bytes.
      *
      * @param queue the name of the queue
@@ -582,6 +617,17 @@ public final class Kvorum implements AutoCloseable {
      */
     public void workBytes(String queue, Duration ttl, Handler<byte[]> handler) {
         new Worker(transport, tasks, queue, ttl, handler).start();
+    }
+
+    /**
+     * Works on jobs as {@link #workBytes(String, Duration, Handler)} does, and awaits a future that the handler returns.
+     *
+     * @param queue the name of the queue
+     * @param ttl the whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again
+     * @param handler receives the job
+     */
+    public void workBytes(String queue, Duration ttl, Handler.Returning<byte[]> handler) {
+        workBytes(queue, ttl, (Handler<byte[]>) handler);
     }
 
     /**
@@ -691,6 +737,28 @@ public final class Kvorum implements AutoCloseable {
         void run(String input, Runnable check) throws Exception;
 
         /**
+         * Work with a result. As a subtype, it is the overload that the compiler selects for each lambda whose body is an expression, so
+         * no future is discarded. Such a lambda needs braces if it calls a void method.
+         */
+        @FunctionalInterface
+        interface Returning extends Work {
+            /**
+             * Does or starts the work.
+             *
+             * @param input the fence of the lock, or the job
+             * @param check as for {@link Work#run}
+             * @return a {@link Future} or {@link java.util.concurrent.CompletionStage}, which the client awaits, or any other result
+             * @throws Exception if it fails
+             */
+            Object call(String input, Runnable check) throws Exception;
+
+            @Override
+            default void run(String input, Runnable check) throws Exception {
+                Futures.resultOf(call(input, check));
+            }
+        }
+
+        /**
          * Adapts work that returns a future, so that its lock is held until that ends.
          *
          * @param work the work
@@ -727,6 +795,27 @@ public final class Kvorum implements AutoCloseable {
          * @throws Exception if it fails
          */
         void run(byte[] job, Runnable check) throws Exception;
+
+        /**
+         * Work on bytes with a result, which the compiler selects as it does {@link Work.Returning}.
+         */
+        @FunctionalInterface
+        interface Returning extends BytesWork {
+            /**
+             * Does or starts the work.
+             *
+             * @param job the job
+             * @param check as for {@link BytesWork#run}
+             * @return a {@link Future} or {@link java.util.concurrent.CompletionStage}, which the client awaits, or any other result
+             * @throws Exception if it fails
+             */
+            Object call(byte[] job, Runnable check) throws Exception;
+
+            @Override
+            default void run(byte[] job, Runnable check) throws Exception {
+                Futures.resultOf(call(job, check));
+            }
+        }
     }
 
     /**
@@ -744,6 +833,29 @@ public final class Kvorum implements AutoCloseable {
          * @throws Exception if it fails
          */
         void run(T job, Claim check) throws Exception;
+
+        /**
+         * A handler with a result, which the compiler selects as it does {@link Work.Returning}.
+         *
+         * @param <T> text or bytes
+         */
+        @FunctionalInterface
+        interface Returning<T> extends Handler<T> {
+            /**
+             * Does or starts the work.
+             *
+             * @param job the job
+             * @param check as for {@link Handler#run}
+             * @return a {@link Future} or {@link java.util.concurrent.CompletionStage}, which the client awaits, or any other result
+             * @throws Exception if it fails
+             */
+            Object call(T job, Claim check) throws Exception;
+
+            @Override
+            default void run(T job, Claim check) throws Exception {
+                Futures.resultOf(call(job, check));
+            }
+        }
     }
 
     /**
@@ -799,9 +911,10 @@ public final class Kvorum implements AutoCloseable {
          * Returns the value as text.
          *
          * @return the value
+         * @throws IllegalArgumentException if it is not UTF-8
          */
         public String value() {
-            return new String(bytes, UTF_8);
+            return Text.require(bytes, "the value", "bytes()");
         }
 
         /**

@@ -28,6 +28,7 @@ final class Request {
     String key = UUID.randomUUID().toString();
     Duration retryFor = Timing.RETRY;
     boolean isFinal;
+    boolean isWrite;
 
     Request(String method, String path) {
         this.method = method;
@@ -85,6 +86,12 @@ final class Request {
     Request asFinal() {
         isFinal = true;
         return retryFor(Timing.FINAL_RETRY);
+    }
+
+    /** Marks a request of the application, which must not see a rejection if any attempt may have changed something. */
+    Request asWrite() {
+        isWrite = !method.equals("GET") && !method.equals("HEAD");
+        return this;
     }
 
     /** Returns the time limit of one attempt, which includes the parameter wait, such as 5 or "1m30s". */

@@ -3,17 +3,18 @@ package io.github.kvorum;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.stream.Collectors.joining;
 
+import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandler;
 import java.net.http.HttpResponse.BodyHandlers;
+import java.net.http.HttpResponse.BodySubscribers;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeoutException;
@@ -21,8 +22,6 @@ import javax.net.ssl.SSLContext;
 
 /** Sends requests, and repeats them after transient failures. */
 final class Transport {
-    private static final Set<Integer> TRANSIENT = Set.of(502, 503, 504);
-
     private final Connections connections;
     private final String root;
     private final String authorization; // null without a user
@@ -39,7 +38,12 @@ final class Transport {
     }
 
     HttpResponse<String> send(Request request) throws Kvorum.Failure, InterruptedException {
-        return send(request, BodyHandlers.ofString(UTF_8));
+        // An exception from a handler would count as a lost response, so a body that is not text becomes null.
+        HttpResponse<String> response = send(request, head -> head.statusCode() >= 300
+            ? BodySubscribers.ofString(UTF_8)
+            : BodySubscribers.mapping(BodySubscribers.ofByteArray(), body -> Text.of(body).orElse(null)));
+        if (response.body() == null) throw Text.refusal("the response to " + request, "call with a byte[] as the body");
+        return response;
     }
 
     HttpResponse<byte[]> sendForBytes(Request request) throws Kvorum.Failure, InterruptedException {
@@ -57,15 +61,16 @@ final class Transport {
     private <T> HttpResponse<T> send(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
         var cancel = request.isFinal ? new Event() : closing;
         long began = System.nanoTime();
-        boolean isRepeated = false;
+        boolean mayBeApplied = false;
         for (long pauseMillis = 50; ; pauseMillis = Math.min(2 * pauseMillis, 500)) {
             try {
                 return attempt(request, handler);
             } catch (RejectedException e) {
-                e.followsAttempt = isRepeated;
-                throw e;
+                if (!request.isWrite || !mayBeApplied || e.coversAllAttempts) throw e;
+                var message = "the write may have been applied, although its repetition has failed: " + e.getMessage();
+                throw new UnavailableException(e.status, message, null);
             } catch (UnavailableException e) {
-                isRepeated = true;
+                mayBeApplied |= !(e.getCause() instanceof ConnectException);
                 var pause = Duration.ofMillis(ThreadLocalRandom.current().nextLong(pauseMillis / 2, pauseMillis));
                 if (Timing.since(began).compareTo(request.retryFor) >= 0 || cancel.await(pause)) throw e;
             }
@@ -107,6 +112,14 @@ final class Transport {
             text += "; to permit it: " + grants.stream().map(String::valueOf).collect(joining(" && "));
         }
         var message = request + ": " + text;
-        return TRANSIENT.contains(status) ? new UnavailableException(status, message, null) : new RejectedException(status, message, details);
+        if (isTransient(status)) return new UnavailableException(status, message, null);
+        var rejection = new RejectedException(status, message, details);
+        rejection.coversAllAttempts = status == 412 && response.headers().firstValue("Kvorum-Idempotency").isPresent();
+        return rejection;
+    }
+
+    /** Returns whether a status leaves the outcome unknown. A balancer may send any of these after it has forwarded the request. */
+    private static boolean isTransient(int status) {
+        return status == 408 || status == 499 || (status >= 500 && status != 501 && status != 507);
     }
 }

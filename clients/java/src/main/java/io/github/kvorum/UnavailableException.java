@@ -1,6 +1,6 @@
 package io.github.kvorum;
 
-/** The cluster did not serve a request within the time for retries. A write may have been applied. */
+/** The retries of a request have ended without its outcome. A write may have been applied. */
 public final class UnavailableException extends Kvorum.Failure {
     private static final long serialVersionUID = 1;
 
