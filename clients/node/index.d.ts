@@ -191,7 +191,7 @@ export class Client implements AsyncDisposable {
    *
    * @param prefix The folder, which ends with a slash.
    * @param machine The name in reports. The processes of one host may share it, and then appear as one machine.
-   * @param cache A file from which the process starts during an outage. Those processes may share it too.
+   * @param cache A file from which the process starts if the cluster is unavailable for 2 s. Those processes may share it too.
    * @param health Runs after each change, which may be before `follow` resolves. It then runs every second while the
    *   change is a candidate, or until it passes.
    */

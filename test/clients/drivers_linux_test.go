@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -146,6 +147,11 @@ func (d driver) printsAfter(offset int, pattern string) {
 func (d driver) count(text string) int { return strings.Count(d.child.Output(), text) }
 func (d driver) pid() int              { return d.child.Child.Process.Pid }
 func (d driver) folder() string        { return "/" + d.id + "/" }
+
+// cacheFile returns the cache that the command follow uses for the driver's folder.
+func (d driver) cacheFile() string {
+	return filepath.Join(d.dir, strings.ReplaceAll(d.folder(), "/", "_"))
+}
 
 // processName returns the name under which operators must see the driver.
 func (d driver) processName() string {

@@ -132,7 +132,7 @@ func seconds(text string) time.Duration {
 func (d *goDriver) follow(ctx context.Context, folder, machine string, tags []string) error {
 	var inUse string
 	_, err := client.Follow(ctx, d.Client, folder, &client.FollowOptions[map[string]string]{
-		Machine: machine, Tags: tags,
+		Machine: machine, Tags: tags, CacheFile: strings.ReplaceAll(folder, "/", "_"),
 		Apply: func(keys map[string]string) error {
 			if keys["value"] == "rejected" {
 				return errors.New("the value is rejected")

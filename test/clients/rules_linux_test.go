@@ -48,6 +48,7 @@ var rules = []rule{
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
 	{name: "stack traces", check: checkTraces, except: "go"}, // its errors have none
+	{name: "a stale cache", check: checkStaleCache, lastRelease: true},
 	{name: "an unwritable cache", check: checkCacheRetry, except: "go"},
 	{name: "a long name of the cache", check: checkLongCacheName, except: "go"},
 	{name: "idle and cut off", check: checkIdleAndCutOff},
@@ -202,7 +203,7 @@ func checkTraces(d driver) {
 
 // checkCacheRetry obstructs the cache file with a directory. The client must write it later, without a change of the folder.
 func checkCacheRetry(d driver) {
-	cache := filepath.Join(d.dir, strings.ReplaceAll(d.folder(), "/", "_"))
+	cache := d.cacheFile()
 	cluster.Must(d.t, os.Mkdir(cache, 0o700))
 	d.setValue("good")
 	d.want("ok", "follow", d.folder(), d.id, "plain", "plain")

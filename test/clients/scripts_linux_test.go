@@ -37,6 +37,7 @@ var scripts = []script{
 	{"a stop during a take", scripted.checkPendingTake},
 	{"a stop during a batch", scripted.checkUncertainBatch},
 	{"an unhealthy candidate in an outage", scripted.checkRevert},
+	{"a start with a cache", scripted.checkStarts},
 }
 
 // scripted is a driver and its server. The scripts of a language share both, and run at the same time.

@@ -1,5 +1,6 @@
 'use strict';
 
+/** @import { Content } from './follower.js' */
 const { crypto, fs, paths } = require('./builtins.js');
 
 /**
@@ -18,9 +19,17 @@ class Cache {
     this.#temporary = paths.join(paths.dirname(this.#path), `${name}.${crypto.randomUUID()}.new`);
   }
 
-  /** @returns {unknown} undefined if there is no file */
-  load() {
-    return fs.existsSync(this.#path) ? JSON.parse(fs.readFileSync(this.#path, 'utf8')) : undefined;
+  /**
+   * Throws if the file is damaged, or belongs to another folder.
+   * @param {string} prefix
+   * @returns {Content | undefined} undefined if there is no file
+   */
+  load(prefix) {
+    if (!fs.existsSync(this.#path)) return undefined;
+    const content = JSON.parse(fs.readFileSync(this.#path, 'utf8'));
+    if (typeof content?.version !== 'string' || !content.keys) throw new Error(`${this.#path} is damaged`);
+    if ((content.prefix ?? prefix) !== prefix) throw new Error(`${this.#path} belongs to the folder ${content.prefix}`);
+    return content;
   }
 
   /**

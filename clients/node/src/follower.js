@@ -4,15 +4,20 @@
 /** @import { Failure } from './errors.js' */
 /** @import { Tasks } from './tasks.js' */
 /** @import { Transport } from './transport.js' */
-const { crypto } = require('./builtins.js');
+const { crypto, util } = require('./builtins.js');
 const { Cache } = require('./cache.js');
-const { RejectedError, UnfinishedError, Unhealthy, failureOf } = require('./errors.js');
+const { RejectedError, UnfinishedError, Unhealthy, describe, failureOf } = require('./errors.js');
 const { Participant } = require('./process.js');
-const { BRIEF_RETRY, WAIT } = require('./timing.js');
+const { BRIEF_RETRY, CACHE_DELAY, WAIT } = require('./timing.js');
 
 /**
  * A response to a poll. The cache file has the same format.
- * @typedef {{version: string, candidate: boolean, keys: Record<string, string>, keys_base64?: Record<string, string>}} Content
+ * @typedef {object} Content
+ * @property {string} [prefix] added by the library. A cache of an earlier version lacks it, and counts as that of any folder
+ * @property {string} version
+ * @property {boolean} candidate
+ * @property {Record<string, string>} keys
+ * @property {Record<string, string>} [keys_base64]
  */
 
 /**
@@ -26,6 +31,9 @@ const { BRIEF_RETRY, WAIT } = require('./timing.js');
  * - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
  * - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
  *   rejects nor confirms the content.
+ *
+ * The first content comes from the cluster. The application starts from the cache only if a request fails, if the store has
+ * lost the folder, or if apply rejects content that is not a candidate.
  */
 class Follower {
   #transport;
@@ -41,6 +49,7 @@ class Follower {
   #started = false;
   #configured = false; // some content has been applied
   /** @type {Error | undefined} */ #refusal; // before that, the arguments have turned out to be invalid
+  /** @type {Content | undefined} */ #cached; // what the cache had at the start, until the application has some content
   /** @type {Content | undefined} */ #base; // the last content that was applied, and was not a candidate
   /** @type {Content | undefined} */ #seen; // the content that the next poll reports on
   #inUse = false; // of that content
@@ -85,44 +94,84 @@ class Follower {
   async #step() {
     if (!this.#started) {
       this.#started = true;
-      const failure = await failureOf(() => this.#startFromCache());
-      if (failure) this.#tasks.warn(`starting without a cached configuration: ${failure.trace()}`);
+      this.#loadCache();
     }
     try {
-      await this.#adopt(await this.#poll());
+      await this.#adopt(await (this.#cached && !this.#seen ? this.#pollAtStart(this.#cached) : this.#poll(this.#seen)));
+    } catch (error) {
+      await this.#startFromCache();
+      throw error;
     } finally {
       await this.#checkHealth();
       this.#save();
     }
   }
 
+  #loadCache() {
+    try {
+      this.#cached = this.#cache.load(this.#identity.prefix);
+    } catch (error) {
+      this.#tasks.warn(`starting without a cached configuration: ${describe(error)}`);
+    }
+  }
+
+  /**
+   * Returns the first content of a process that has a cache.
+   *
+   * The server may hold a first poll for 6 s while it looks for siblings, so a read decides whether there is an outage. Only a
+   * poll with the cached version reveals a lost store. It is omitted if the keys are unchanged, because it would confirm them
+   * before the application has them.
+   * @param {Content} cached
+   */
+  async #pollAtStart(cached) {
+    try {
+      await this.#transport.send('GET', 'kv', { key: this.#identity.prefix }, { retryFor: CACHE_DELAY, timeout: CACHE_DELAY });
+    } catch (error) {
+      if (!(error instanceof RejectedError)) throw error; // usually there is no such key
+    }
+    const content = await this.#poll(undefined);
+    const isUnchanged = util.isDeepStrictEqual([content.keys, content.keys_base64 ?? {}], [cached.keys, cached.keys_base64 ?? {}]);
+    return isUnchanged && !content.candidate ? content : this.#poll(cached, 0);
+  }
+
   async #startFromCache() {
-    const cached = /** @type {Content | undefined} */ (this.#cache.load());
-    if (!cached) return;
-    await this.#use(cached);
+    const cached = this.#cached;
+    this.#cached = undefined;
+    if (!cached || this.#refusal || this.#tasks.closing.aborted) return;
+    const failure = await failureOf(() => this.#use(cached));
+    if (failure) {
+      this.#tasks.warn(`starting without a cached configuration: ${failure.trace()}`);
+      return;
+    }
+    this.#tasks.warn(`the folder ${this.#identity.prefix}: starting with the cached configuration`);
     this.#base = cached;
     this.#onConfigured();
   }
 
-  #report() {
-    return { ...this.#identity, ...this.#failure, version: this.#seen?.version ?? '' };
+  /** @param {Content | undefined} known */
+  #report(known) {
+    return { ...this.#identity, ...this.#failure, version: known?.version ?? '' };
   }
 
-  /** @returns {Promise<Content>} */
-  async #poll() {
-    this.#reported = this.#report();
-    const query = { ...this.#reported, wait: this.#needsCheck() ? 1 : WAIT };
-    const headers = { ...this.#participant.headers(), ...(this.#seen && { Prefer: 'return=minimal' }) };
+  /**
+   * @param {Content | undefined} known
+   * @returns {Promise<Content>}
+   */
+  async #poll(known, wait = this.#needsCheck() ? 1 : WAIT) {
+    this.#reported = this.#report(known);
+    const query = { ...this.#reported, wait };
+    const headers = { ...this.#participant.headers(), ...(known && { Prefer: 'return=minimal' }) };
     try {
       const response = await this.#transport.send('POST', 'folder', query, { headers, retryFor: BRIEF_RETRY });
       this.#participant.remember(response);
-      return response.status === 204 && this.#seen ? this.#seen : JSON.parse(response.text);
+      return response.status === 204 && known ? known : { prefix: this.#identity.prefix, ...JSON.parse(response.text) };
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
       if (error.status === 400) this.#refuse(error);
-      if (error.status !== 409 || !this.#base) throw error;
+      const kept = this.#base ?? this.#cached;
+      if (error.status !== 409 || !kept) throw error;
       this.#tasks.warn(`keeping the configuration: ${error.message}`); // the store has lost the folder
-      return this.#base;
+      return kept;
     }
   }
 
@@ -151,10 +200,12 @@ class Follower {
         if (failure.error instanceof UnfinishedError) this.#refuse(failure.error);
         this.#fail('failed', failure);
         await this.#revert();
+        if (!content.candidate) await this.#startFromCache(); // the current release follows a rejected candidate
         return;
       }
       this.#inUse = true;
-      if (!content.candidate) this.#base = content;
+      this.#base = content.candidate ? (this.#base ?? this.#cached) : content;
+      this.#cached = undefined;
       this.#onConfigured();
     }
   }
@@ -224,7 +275,7 @@ class Follower {
 
   async #withdraw() {
     if (this.#refusal instanceof RejectedError) return; // there is no report
-    const report = this.#interrupted ? this.#reported : this.#report();
+    const report = this.#interrupted ? this.#reported : this.#report(this.#seen);
     try {
       await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true }, { headers: this.#participant.headers() });
     } finally {

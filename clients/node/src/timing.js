@@ -8,6 +8,7 @@ const WAIT = 5; // of a long poll, which therefore delays close()
 const TIMEOUT = 5; // of one attempt, in addition to the wait of a long poll
 const RETRY = 30; // how long the application's requests are repeated
 const BRIEF_RETRY = 2; // outlasts a change of the leader
+const CACHE_DELAY = 2; // how long follow waits for the cluster before it uses the cache
 const FINAL_RETRY = 5; // of a request that gives something up, which would otherwise expire
 const CLOSE = 10; // how long close() waits
 
@@ -23,4 +24,4 @@ async function pause(seconds, options) {
   if (seconds > 0) await timers.setTimeout(seconds * 1000, undefined, options).catch(() => {});
 }
 
-module.exports = { BRIEF_RETRY, CLOSE, FINAL_RETRY, RETRY, TIMEOUT, TTL, WAIT, now, pause };
+module.exports = { BRIEF_RETRY, CACHE_DELAY, CLOSE, FINAL_RETRY, RETRY, TIMEOUT, TTL, WAIT, now, pause };

@@ -1,5 +1,6 @@
 import asyncio
 import inspect
+import os
 import threading
 import time
 import unittest
@@ -68,6 +69,18 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
                 for pool in client._pools.values():
                     await soon(asyncio.to_thread(pool.shutdown))
                 self.assertTrue(attempts.empty(), method)
+
+    async def test_follow_starts_with_the_cluster_instead_of_the_cache(self):
+        prefix, values = new_folder("old"), []
+        async with kvorum.aio.Client(URL) as earlier:
+            await earlier.follow(prefix, "m", path(self.name), lambda keys: None)
+            await eventually(lambda: os.path.exists(path(self.name)))
+        await self.client.put(prefix + "value", "new")
+        began = time.monotonic()
+        await self.client.follow(prefix, "m", path(self.name), lambda keys: values.append(keys["value"]))
+        if time.monotonic() - began < 2:  # a busy machine may look like an outage
+            self.assertEqual(values, ["new"])
+        await eventually(lambda: values[-1] == "new")
 
     async def test_callbacks_run_on_the_loop_and_are_awaited(self):
         prefix, loops, config = new_folder("good"), set(), {}

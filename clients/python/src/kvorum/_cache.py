@@ -1,3 +1,4 @@
+from ._errors import describe
 from ._folder import Content
 from ._tasks import log
 
@@ -5,15 +6,21 @@ from ._tasks import log
 class Cache:
     """The file from which a program starts during an outage. It repeats a write that has failed."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, prefix: str) -> None:
         self._path = path
+        self._prefix = prefix
         self._unwritten: Content | None = None
         self._logged: str | None = None
 
     def load(self) -> Content | None:
         try:
-            return Content.load(self._path)
+            content = Content.load(self._path, self._prefix)
+            content.folder()  # fails if the keys are damaged
+            return content
         except FileNotFoundError:
+            return None
+        except Exception as error:
+            log.warning("starting without a cached configuration: %s", describe(error))
             return None
 
     def set(self, content: Content) -> None:

@@ -140,7 +140,7 @@ class Client:
         Args:
             prefix: The folder, which ends with a slash.
             machine: The name of this machine in reports. The processes of a service may share it, if they use the same proxy.
-            cache: A file from which the program starts during an outage. Those processes may share it too.
+            cache: A file from which the program starts if the cluster is unavailable for 2 s. Those processes may share it too.
             apply: Puts the keys into use.
             health: Runs after each change, which may be before follow returns. It then runs every second while the change is a
                 candidate, or until it passes.

@@ -17,21 +17,29 @@ class Folder(dict[str, str]):
 
 @dataclass(frozen=True)
 class Content:
-    """A response to a poll. The cache file has the same format."""
+    """A response to a poll. The cache file has the same format.
+
+    The library adds the field "prefix" to each response. An older cache lacks it, and counts as that of any folder.
+    """
 
     raw: bytes
     version: str
     candidate: bool
 
     @classmethod
-    def parse(cls, raw: bytes) -> "Content":
-        fields = json.loads(raw)
+    def parse(cls, response: bytes, prefix: str) -> "Content":
+        fields = json.loads(response)
+        raw = json.dumps({"prefix": prefix, **fields}, ensure_ascii=False).encode()
         return cls(raw, fields["version"], fields["candidate"])
 
     @classmethod
-    def load(cls, path: str) -> "Content":
+    def load(cls, path: str, prefix: str) -> "Content":
         with open(path, "rb") as file:
-            return cls.parse(file.read())
+            raw = file.read()
+        fields = json.loads(raw)
+        if fields.get("prefix", prefix) != prefix:
+            raise ValueError(f"{path} belongs to the folder {fields['prefix']}")
+        return cls(raw, fields["version"], fields["candidate"])
 
     def save(self, path: str) -> None:
         """Replace a file atomically. Only its owner can read it, because a configuration may contain secrets."""
@@ -47,6 +55,10 @@ class Content:
         except OSError:
             os.unlink(temporary)
             raise
+
+    def has_keys_of(self, other: "Content") -> bool:
+        ours, theirs = self.folder(), other.folder()
+        return ours == theirs and ours.binary == theirs.binary
 
     def folder(self) -> Folder:
         """Return a new copy of the keys, which the application may change."""

@@ -3,6 +3,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
 
 from ._cache import Cache
 from ._callbacks import UnfinishedError, is_stalled
@@ -10,7 +11,7 @@ from ._errors import RejectedError, describe
 from ._folder import Content, Folder
 from ._process import Sibling, is_helper
 from ._tasks import Finished, Task, Tasks, failure_of, log
-from ._timing import BRIEF_RETRY, JOIN, WAIT
+from ._timing import BRIEF_RETRY, CACHE_DELAY, JOIN, WAIT
 from ._transport import Transport
 
 
@@ -29,6 +30,9 @@ class Follower:
     - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
     - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
       rejects nor confirms the content.
+
+    The first content comes from the cluster. The application starts from the cache only if a request fails, if the store has lost
+    the folder, or if apply rejects content that is not a candidate.
 
     Each process of a service has a follower of its own, and the server confirms only what all of them have confirmed. A forked
     child continues with its parent's content. The server does not know it at first, so the parent delays its own confirmation.
@@ -50,6 +54,7 @@ class Follower:
     ) -> None:
         self._transport = transport
         self._tasks = tasks
+        self._prefix = prefix
         self._name = f"the folder {prefix}"
         self._identity = {"prefix": prefix, "machine": machine, "process": str(uuid.uuid4()), "tag": tags}
         self._apply = apply
@@ -59,7 +64,8 @@ class Follower:
 
         # Owned by the task's thread.
         self._sibling = Sibling()
-        self._cache = Cache(cache)
+        self._cache = Cache(cache, prefix)
+        self._cached: Content | None = None  # what the cache had at the start, until the application has some content
         self._started = False
         self._is_helper = False
         self._is_new_child = False  # its first poll returns at once, so that it learns whether the server knows siblings
@@ -111,42 +117,65 @@ class Follower:
             raise Finished
         if not self._started:
             self._started = True
-            if (failure := failure_of(self._start_from_cache)) is not None:
-                log.warning("starting without a cached configuration: %s", describe(failure))
+            self._cached = self._cache.load()
         try:
-            self._adopt(self._poll())
+            self._adopt(self._poll_at_start(self._cached) if self._cached and not self._seen else self._poll(self._seen))
+        except Finished:
+            raise
+        except Exception:
+            self._start_from_cache()
+            raise
         finally:
             self._check_health()
             self._cache.flush()
 
+    def _poll_at_start(self, cached: Content) -> Content:
+        """Return the first content of a process that has a cache.
+
+        The server may hold a first poll for 6 s while it looks for siblings, so a read decides whether there is an outage. Only a
+        poll with the cached version reveals a lost store. It is omitted if the keys are unchanged, because it would confirm them
+        before the application has them.
+        """
+        with suppress(RejectedError):  # usually there is no such key
+            self._transport.send("GET", "kv", {"key": self._prefix}, retry_for=CACHE_DELAY, timeout=CACHE_DELAY)
+        content = self._poll(None)
+        return content if content.has_keys_of(cached) and not content.candidate else self._poll(cached, waits=False)
+
     def _start_from_cache(self) -> None:
-        if cached := self._cache.load():
-            self._apply(cached.folder())
-            self._base = cached
-            self._configured.set()
+        cached, self._cached = self._cached, None
+        if not cached or self._tasks.closing.is_set():
+            return
+        if (failure := failure_of(lambda: self._apply(cached.folder()))) is not None:
+            log.warning("starting without a cached configuration: %s", describe(failure))
+            return
+        log.warning("%s: starting with the cached configuration", self._name)
+        self._base = cached
+        self._configured.set()
 
-    def _report(self) -> dict[str, object]:
-        return {**self._identity, **self._failure, "version": self._seen.version if self._seen else self._inherited_version}
+    def _report(self, known: Content | None) -> dict[str, object]:
+        return {**self._identity, **self._failure, "version": known.version if known else self._inherited_version}
 
-    def _poll(self) -> Content:
+    def _poll(self, known: Content | None, *, waits: bool = True) -> Content:
         if not self._failure and self._tasks.closing.wait(max(0, self._confirmable_at - time.monotonic())):
             raise Finished
-        self._reported = self._report()
-        is_idle = not self._needs_check() and not self._is_new_child
-        query = {**self._reported, "wait": WAIT if is_idle else 0 if self._is_new_child else 1}
-        headers = {**self._sibling.headers(), **({"Prefer": "return=minimal"} if self._seen else {})}
+        self._reported = self._report(known)
+        waits = waits and not self._is_new_child
+        is_idle = waits and not self._needs_check()
+        query = {**self._reported, "wait": WAIT if is_idle else 1 if waits else 0}
+        headers = {**self._sibling.headers(), **({"Prefer": "return=minimal"} if known else {})}
         try:
             response = self._transport.send("POST", "folder", query, headers=headers, retry_for=BRIEF_RETRY, abortable=is_idle)
         except RejectedError as error:
             if error.status == 400:
                 self._give_up(error)
-            if error.status != 409 or not self._base:
+            kept = self._base or self._cached
+            if error.status != 409 or not kept:
                 raise
             log.warning("keeping the configuration: %s", error)  # the store has lost the folder
-            return self._base
+            return kept
         self._is_new_child = False
         self._sibling.note(response)
-        return self._seen if self._seen and not response.body else Content.parse(response.body)
+        return known if known and not response.body else Content.parse(response.body, self._prefix)
 
     def _give_up(self, error: BaseException) -> None:
         """If start still waits, make it raise an error, and end the task."""
@@ -172,10 +201,12 @@ class Follower:
                 self._give_up(failure)
             self._fail("failed", failure)
             self._revert()
+            if not content.candidate:  # the current release follows a rejected candidate
+                self._start_from_cache()
             return
         self._in_use, self._failure = True, {}
-        if not content.candidate:
-            self._base = content
+        self._base = (self._base or self._cached) if content.candidate else content
+        self._cached = None
         self._changing = False
         self._confirmable_at = self._tasks.last_fork + JOIN
         self._configured.set()
@@ -216,5 +247,5 @@ class Follower:
 
     def _withdraw(self) -> None:
         if not self._tasks.crashed and not isinstance(self._fatal, RejectedError) and self._sibling.may_withdraw():
-            report = self._reported if self._interrupted else self._report()
+            report = self._reported if self._interrupted else self._report(self._seen)
             self._transport.send_final("POST", "folder", {**report, "stopping": True}, headers=self._sibling.headers())

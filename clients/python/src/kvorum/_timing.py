@@ -5,6 +5,7 @@ WAIT = 5  # of a long poll. That of a worker delays close()
 TIMEOUT = 5  # of one attempt, in addition to the wait of a long poll
 RETRY = 30  # how long the application's requests are repeated
 BRIEF_RETRY = 2  # outlasts a change of the leader
+CACHE_DELAY = 2  # how long follow waits for the cluster before it uses the cache
 FINAL_RETRY = 5  # of a request that gives something up, which would otherwise expire
 FORK = 0.5  # after which a forked child takes part in rollouts and registrations
 JOIN = 3  # within which the server knows a forked child, also on a busy machine

@@ -22,12 +22,16 @@ import java.util.UUID;
  *   <li>While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither rejects
  *       nor confirms the content.
  * </ul>
+ *
+ * <p>The first content comes from the cluster. The application starts from the cache only if a request fails, if the store has lost the
+ * folder, or if apply rejects content that is not a candidate.
  */
 final class Follower {
     private static final Duration HEALTH_INTERVAL = Duration.ofSeconds(1);
 
     private final Transport transport;
     private final Tasks tasks;
+    private final String prefix;
     private final Map<String, Object> identity;
     private final Path cache;
     private final Kvorum.Apply apply;
@@ -38,6 +42,7 @@ final class Follower {
 
     // Owned by the task's thread.
     private boolean hasStarted;
+    private Content cached; // what the cache had at the start, until the application has some content
     private Content base; // the last content that was applied, and was not a candidate
     private Content seen; // the content that the next poll reports on
     private boolean isInUse; // of that content
@@ -55,6 +60,7 @@ final class Follower {
         Arguments.checkMachine(machine);
         this.transport = transport;
         this.tasks = tasks;
+        this.prefix = prefix;
         this.identity = Map.of("prefix", prefix, "machine", machine, "tag", Arguments.machineTags(tags), "process", UUID.randomUUID());
         this.cache = Arguments.present("cache", cache).toAbsolutePath();
         this.apply = Arguments.present("apply function", apply);
@@ -63,8 +69,8 @@ final class Follower {
 
     /** Returns once a version is in use. */
     void start() throws InterruptedException {
-        Kvorum.Action withdraw = () -> transport.send(request(isInterrupted ? reported : report()).with("stopping", true).asFinal());
-        tasks.repeat("the folder " + identity.get("prefix"), Duration.ZERO, this::step, withdraw);
+        Kvorum.Action withdraw = () -> transport.send(request(isInterrupted ? reported : report(seen)).with("stopping", true).asFinal());
+        tasks.repeat("the folder " + prefix, Duration.ZERO, this::step, withdraw);
         while (!configured.await(Duration.ofMillis(100))) {
             if (refusal != null) throw new IllegalArgumentException(refusal.getMessage(), refusal);
             tasks.checkOpen();
@@ -74,27 +80,57 @@ final class Follower {
     private void step() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
         if (!hasStarted) {
             hasStarted = true;
-            Tasks.failureOf(this::startFromCache).ifPresent(e -> Tasks.warn("starting without a cached configuration", e));
+            Tasks.failureOf(this::loadCache).ifPresent(e -> Tasks.warn("starting without a cached configuration", e));
         }
         try {
-            adopt(poll());
+            adopt(cached != null && seen == null ? pollAtStart() : poll(seen, needsCheck() ? HEALTH_INTERVAL : Timing.WAIT));
+        } catch (Kvorum.Failure | RuntimeException e) {
+            startFromCache();
+            throw e;
         } finally {
             checkHealth();
             save();
         }
     }
 
-    private void startFromCache() throws Exception {
-        if (!Files.exists(cache)) return;
-        var cached = Content.parse(Files.readString(cache));
-        apply.accept(cached.folder());
-        base = cached;
+    private void loadCache() throws IOException {
+        if (Files.exists(cache)) cached = Content.load(cache, prefix);
+    }
+
+    /**
+     * Returns the first content of a process that has a cache.
+     *
+     * <p>The server may hold a first poll for 6 s while it looks for siblings, so a read decides whether there is an outage. Only a poll
+     * with the cached version reveals a lost store. It is omitted if the keys are unchanged, because it would confirm them before the
+     * application has them.
+     */
+    private Content pollAtStart() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
+        try {
+            transport.sendForBytes(new Request("GET", "kv").with("key", prefix).retryFor(Timing.CACHE_DELAY).timeout(Timing.CACHE_DELAY));
+        } catch (RejectedException e) {
+            // Usually there is no such key.
+        }
+        var content = poll(null, Timing.WAIT);
+        return content.hasKeysOf(cached) && !content.candidate() ? content : poll(cached, Duration.ZERO);
+    }
+
+    private void startFromCache() {
+        var content = cached;
+        cached = null;
+        if (content == null || tasks.closing.isSet()) return;
+        var error = Tasks.failureOf(() -> apply.accept(content.folder()));
+        if (error.isPresent()) {
+            Tasks.warn("starting without a cached configuration", error.get());
+            return;
+        }
+        Tasks.warn("the folder " + prefix + ": starting with the cached configuration");
+        base = content;
         configured.set();
     }
 
-    private Map<String, String> report() {
+    private Map<String, String> report(Content known) {
         var report = new HashMap<>(failure);
-        report.put("version", seen == null ? "" : seen.version());
+        report.put("version", known == null ? "" : known.version());
         return report;
     }
 
@@ -102,22 +138,23 @@ final class Follower {
         return participant.sign(new Request("POST", "folder").with(identity).with(report));
     }
 
-    private Content poll() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
-        reported = report();
-        var request = request(reported).with("wait", needsCheck() ? HEALTH_INTERVAL : Timing.WAIT).retryFor(Timing.BRIEF_RETRY);
-        if (seen != null) request.header("Prefer", "return=minimal");
+    private Content poll(Content known, Duration wait) throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
+        reported = report(known);
+        var request = request(reported).with("wait", wait).retryFor(Timing.BRIEF_RETRY);
+        if (known != null) request.header("Prefer", "return=minimal");
         try {
             var response = transport.send(request);
             participant.remember(response);
-            return response.statusCode() == 204 ? seen : Content.parse(response.body());
+            return response.statusCode() == 204 ? known : Content.parse(response.body(), prefix);
         } catch (RejectedException e) {
             if (e.status == 400 && !configured.isSet()) {
                 refusal = e;
                 throw new Tasks.Abandoned();
             }
-            if (e.status != 409 || base == null) throw e;
+            var kept = base != null ? base : cached;
+            if (e.status != 409 || kept == null) throw e;
             Tasks.warn("keeping the configuration: " + e.getMessage()); // the store has lost the folder
-            return base;
+            return kept;
         }
     }
 
@@ -132,10 +169,13 @@ final class Follower {
             failure = Map.of();
             if (!succeeds(() -> apply.accept(content.folder()), "failed")) {
                 revert();
+                if (!content.candidate()) startFromCache(); // the current release follows a rejected candidate
                 return;
             }
             isInUse = true;
             if (!content.candidate()) base = content;
+            else if (base == null) base = cached;
+            cached = null;
             configured.set();
         }
     }

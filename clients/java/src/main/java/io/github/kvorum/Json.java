@@ -42,6 +42,15 @@ final class Json {
         return as(Map.class, value);
     }
 
+    /** Returns a string as JSON. */
+    static String quote(String text) {
+        var json = new StringBuilder("\"");
+        for (char c : text.toCharArray()) {
+            json.append(c < ' ' || c == '"' || c == '\\' ? "\\u" + HexFormat.of().toHexDigits(c) : c);
+        }
+        return json.append('"').toString();
+    }
+
     static long asLong(Object value) {
         return Long.parseLong(as(Numeral.class, value).text());
     }

@@ -380,7 +380,7 @@ public final class Kvorum implements AutoCloseable {
      *
      * @param prefix the folder, which ends with a slash
      * @param machine the name in reports. The processes of one host may share it, and then appear as one machine
-     * @param cache a file from which the process starts during an outage. Those processes may share it too
+     * @param cache a file from which the process starts if the cluster is unavailable for 2 s. Those processes may share it too
      * @param apply puts the keys into use
      * @param health runs after each change, which may be before this method returns. It then runs every second while the change
      *     is a candidate, or until it passes

@@ -19,6 +19,9 @@ final class Timing {
     /** Outlasts a change of the leader. */
     static final Duration BRIEF_RETRY = Duration.ofSeconds(2);
 
+    /** How long {@code follow} waits for the cluster before it uses the cache. */
+    static final Duration CACHE_DELAY = Duration.ofSeconds(2);
+
     /** Of a request that gives something up, which would otherwise expire. */
     static final Duration FINAL_RETRY = Duration.ofSeconds(5);
 
