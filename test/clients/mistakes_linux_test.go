@@ -63,6 +63,7 @@ func checkCallbackStyles(d driver) {
 		for _, style := range []string{"future-work", "future-ttl", "future-bytes", "future-bytes-ttl"} { // each overload
 			d.t.Run(style+" handler", func(t *testing.T) { checkHandler(d.in(t), style, works) })
 		}
+		d.t.Run("awaiting apply", func(t *testing.T) { checkApply(d.in(t), "awaiting", works) })
 	}
 }
 

@@ -125,9 +125,13 @@ final class Driver {
         /** Each form of a health check has a call of its own, so that the compiler selects the overload. */
         void follow(String machine, String applyStyle, String healthStyle, List<String> tags) throws InterruptedException {
             var cache = Path.of("%.251s".formatted(folder.replaceAll("[^a-z0-9-]", "_")));
+            if (applyStyle.equals("future")) {
+                client.follow(folder, machine, cache, keys -> late(() -> apply(keys)), () -> {});
+                return;
+            }
             Kvorum.Apply apply = switch (applyStyle) {
                 case "plain" -> this::apply;
-                case "future" -> Kvorum.Apply.awaiting(keys -> late(() -> apply(keys)));
+                case "awaiting" -> Kvorum.Apply.awaiting(keys -> late(() -> apply(keys)));
                 default -> null;
             };
             switch (healthStyle) {

@@ -442,6 +442,66 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
+     * Follows a folder as {@link #follow(String, String, Path, Apply, Action)} does, and awaits a future that apply returns.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param apply puts the keys into use
+     * @param health fails if it throws
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Apply.Returning apply, Action health) throws InterruptedException {
+        follow(prefix, machine, cache, (Apply) apply, health);
+    }
+
+    /**
+     * Follows a folder as {@link #follow(String, String, Path, Apply, Health)} does, and awaits a future that apply returns.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param apply puts the keys into use
+     * @param health fails if it throws or returns false
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Apply.Returning apply, Health health) throws InterruptedException {
+        follow(prefix, machine, cache, (Apply) apply, health);
+    }
+
+    /**
+     * Follows a folder as {@link #follow(String, String, Path, Collection, Apply, Action)} does, and awaits a future that apply returns.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param tags by which a stage of a rollout can select the machine
+     * @param apply puts the keys into use
+     * @param health fails if it throws
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Collection<String> tags, Apply.Returning apply, Action health)
+            throws InterruptedException {
+        follow(prefix, machine, cache, tags, (Apply) apply, health);
+    }
+
+    /**
+     * Follows a folder as {@link #follow(String, String, Path, Collection, Apply, Health)} does, and awaits a future that apply returns.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param machine the name in reports
+     * @param cache a file from which the process starts during an outage
+     * @param tags by which a stage of a rollout can select the machine
+     * @param apply puts the keys into use
+     * @param health fails if it throws or returns false
+     * @throws InterruptedException if the thread is interrupted. The client still follows the folder
+     */
+    public void follow(String prefix, String machine, Path cache, Collection<String> tags, Apply.Returning apply, Health health)
+            throws InterruptedException {
+        follow(prefix, machine, cache, tags, (Apply) apply, health);
+    }
+
+    /**
      * Keeps an instance registered until {@link #close}. Returns at once. If several processes of one host register it, the last
      * one withdraws it.
      *
@@ -698,6 +758,27 @@ public final class Kvorum implements AutoCloseable {
          * @throws Exception to reject it
          */
         void accept(Folder keys) throws Exception;
+
+        /**
+         * A callback with a result. As a subtype, it is the overload that the compiler selects for each lambda whose body is an
+         * expression, so no future is discarded. Such a lambda needs braces if it calls a void method.
+         */
+        @FunctionalInterface
+        interface Returning extends Apply {
+            /**
+             * Puts a version of a folder into use, or starts to.
+             *
+             * @param keys its content
+             * @return a {@link Future} or {@link java.util.concurrent.CompletionStage}, which the client awaits, or any other result
+             * @throws Exception to reject the version
+             */
+            Object call(Folder keys) throws Exception;
+
+            @Override
+            default void accept(Folder keys) throws Exception {
+                Futures.resultOf(call(keys));
+            }
+        }
 
         /**
          * Adapts a callback that returns a future.
