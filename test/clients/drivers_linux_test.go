@@ -31,6 +31,7 @@ import (
 //	check NAME                                 calls the check of a lock, or of a queue's last job
 //	entry KEY, put KEY VALUE REVISION [FENCE], delete KEY REVISION
 //	get KEY, call METHOD PATH KEY              read the value or response as text
+//	cancellable KEY, cancel                    in Node and Java, start a put, and cancel it
 //	enqueue QUEUE [OPTION]                     gives the option the value 1
 //	invoke METHOD ARGUMENTS                    in Node, calls a method with the arguments in a JSON array
 //	close                                      in Java, it fails if a thread remains

@@ -39,7 +39,8 @@ var rules = []rule{
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
 	{name: "many jobs", check: checkManyJobs, lastRelease: true},
 	{name: "an invalid job among many", check: checkInvalidJob},
-	{name: "uncertain writes", check: checkUncertainWrites, except: "go"}, // it does not use HTTP
+	{name: "uncertain writes", check: checkUncertainWrites, except: "go"},        // it does not use HTTP
+	{name: "a cancelled write", check: checkCancelledWrite, except: "python go"}, // test_aio.py has Python's
 	{name: "a lost response to a fenced write", check: checkRepeatedFencedWrite, except: "go"},
 	{name: "bytes that are not text", check: checkBinary, except: "go"},             // it delivers only bytes
 	{name: "an unknown option", check: checkUnknownOption, except: "go"},            // it does not compile

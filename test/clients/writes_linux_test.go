@@ -3,13 +3,17 @@
 package clients
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
+	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
@@ -60,6 +64,32 @@ func checkUncertainWrites(d driver) {
 		}
 	}
 	after(520, 403).want("rejected", "call", "GET", "kv", "/a")
+}
+
+// checkCancelledWrite cancels a write during its first attempt, which then fails. A repetition could overwrite a later write.
+func checkCancelledWrite(d driver) {
+	var attempts atomic.Int64
+	ctx, failAttempt := context.WithCancel(d.t.Context())
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		attempts.Add(1)
+		<-ctx.Done()
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer server.Close()
+	defer failAttempt()
+	other := d.another(server.URL)
+	result := other.send("cancellable", "/a")
+	wait.For(d.t, "the first attempt", func() bool { return attempts.Load() > 0 })
+	other.want("ok", "cancel")
+	if got := result(); !strings.HasPrefix(got, "other ") {
+		d.t.Errorf("got %s", got)
+	}
+	before := attempts.Load() // on a busy machine, the first attempt may have timed out
+	failAttempt()
+	time.Sleep(time.Second) // no event marks the absence of an attempt
+	if attempts.Load() > before {
+		d.t.Error("the write was repeated after its cancellation")
+	}
 }
 
 // checkRepeatedFencedWrite replaces the first response to each write, as a balancer does after its timeout.

@@ -29,6 +29,7 @@ final class Driver {
     private static final Map<String, Runnable> CHECKS = new ConcurrentHashMap<>();
     private static Set<Thread> initialThreads;
     private static Kvorum client;
+    private static volatile Thread writer;
 
     public static void main(String[] args) throws Exception {
         System.setProperty("java.util.logging.SimpleFormatter.format", "%4$s %5$s%6$s%n");
@@ -76,6 +77,11 @@ final class Driver {
                 var fence = args.size() > 3 ? Map.of("fence", args.get(3)) : Map.<String, String>of();
                 return client.putIf(args.get(0), args.get(1), Long.parseLong(args.get(2)), fence);
             }
+            case "cancellable" -> {
+                writer = Thread.currentThread();
+                client.put(args.get(0), "value");
+            }
+            case "cancel" -> writer.interrupt();
             case "get" -> client.get(args.get(0));
             case "call" -> client.call(args.get(0), args.get(1), Map.of("key", args.get(2)), "");
             case "enqueue" -> client.enqueue(args.get(0), "job", args.size() > 1 ? Map.of(args.get(1), "1") : Map.of());

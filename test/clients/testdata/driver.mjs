@@ -15,6 +15,7 @@ const kinds = Object.entries({
   lost: [LostError],
   invalid: [TypeError, RangeError],
 });
+const cancellation = new AbortController();
 const forever = new Promise(() => {});
 
 /**
@@ -89,6 +90,8 @@ const commands = {
   check: name => checks[name](),
   entry: key => client.entry(key).then(found => (found ? `${found.value} ${found.revision}` : 'none')),
   put: (key, value, revision, fence) => client.put(key, value, { ifRevision: revision ? Number(revision) : undefined, fence }),
+  cancellable: key => client.put(key, 'value', { signal: cancellation.signal }),
+  cancel: () => cancellation.abort(),
   get: key => client.get(key),
   call: async (method, path, key) => (await client.call(method, path, { key })).text,
   enqueue: (queue, ...names) => client.enqueue(queue, 'job', Object.fromEntries(names.map(name => [name, 1]))),
