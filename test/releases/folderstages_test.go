@@ -213,6 +213,28 @@ func TestUserWithoutGrantsOnReleases_CausesNoDenial(t *testing.T) {
 	})
 }
 
+func TestMachinesWithTheDocumentedGrants_CauseNoDenial(t *testing.T) {
+	log := t.TempDir() + "/audit.log"
+	grants := []string{"read --prefix /c/", "read --releases /c/", "readwrite --reports /c/"}
+	o := cluster.Options{Secure: true, Grants: grants, Flags: []string{"--audit-log=writes", "--audit-log-file=" + log}}
+	cluster.Virtual(t, o, func(t *testing.T, c *cluster.Cluster) {
+		c.Admin().Run("put /c/pool 1")
+		for name, u := range map[string]cluster.User{"direct": c.User(), "proxied": c.User().ViaProxy("")} {
+			u.Start("sync /c/ --report --machine agent-"+name, c.TempDir())
+			_, err := client.Follow(t.Context(), u.Client(), "/c/", &client.FollowOptions[map[string]string]{Machine: "program-" + name})
+			cluster.Must(t, err)
+			poll := "POST folder?prefix=/c/&process=1&machine=poller-" + name
+			poll += "&version=" + u.Want(poll, "", 200, "").Field("version")
+			u.Want(poll+"&wait=70s", "", 200, "") // a sender looks for a new grant each minute
+			c.Admin().Match("GET machines?prefix=/c/", "", 200, "agent-"+name+".*poller-"+name+".*program-"+name)
+			u.Want(poll+"&stopping=true", "", 200, "")
+		}
+		if text, err := os.ReadFile(log); !strings.Contains(string(text), "/c/pool") || strings.Contains(string(text), "PermissionDenied") {
+			t.Errorf("the audit log is %s: %v", text, err)
+		}
+	})
+}
+
 // At such a proxy, "role get" omits the wide grant.
 func TestStages_ApplyInANamespaceWithinAGrant(t *testing.T) {
 	const wide = "readwrite --prefix /teams/"

@@ -25,6 +25,7 @@ import (
 type Module struct {
 	polls         *longpoll.Polls[[]byte]
 	machines      *poll.Polls
+	predictions   *predictions
 	valueBytesMax int64
 	namespace     string
 }
@@ -32,7 +33,7 @@ type Module struct {
 // New returns the module of a host.
 func New(host route.Host) Module {
 	return Module{
-		longpoll.NewPolls(host, folderBytesMax, encodeFolder), poll.NewPolls(host, folderBytesMax),
+		longpoll.NewPolls(host, folderBytesMax, encodeFolder), poll.NewPolls(host, folderBytesMax), new(predictions),
 		int64(host.RequestBytesMax), host.Namespace,
 	}
 }

@@ -53,6 +53,7 @@ func machineNeeds(r *route.Request) []permission.Grant {
 
 func (m Module) pollAsMachine(r *route.Request) (any, error) {
 	f := release.Folder{Store: r.Store, Prefix: r.Params.Get("prefix"), Timeout: storeTimeout}
+	f.MayRead = m.predictions.mayRead(r, f.Prefix)
 	machine := release.Machine{Name: r.Params.Get("machine"), Target: r.Params.Get("target"), Tags: r.Params["tag"]}
 	if f.Prefix == "" {
 		return nil, errNoPrefix

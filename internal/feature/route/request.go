@@ -39,6 +39,9 @@ type Request struct {
 
 // Identity gives a route access to the credentials of its caller.
 type Identity interface {
+	// User returns the name that the credentials claim, or "" if they have none. Only the store verifies the claim.
+	User() string
+
 	// Login returns a new token for a user, whatever credentials the request has.
 	Login(ctx context.Context, user, password string) (token string, err error)
 

@@ -86,13 +86,15 @@ func (c *caller) key() string {
 	return strconv.Itoa(len(c.token)) + ":" + c.token + c.certificate
 }
 
-// claimedUser returns kvstore.Store.User. A token that does not name its user counts as a user of its own.
-func (c *caller) claimedUser() string {
+func (c *caller) User() string {
 	if c.token == "" {
 		return cmp.Or(c.user, c.certificate)
 	}
-	return cmp.Or(extension.ClaimedUser(c.token), c.token)
+	return extension.ClaimedUser(c.token)
 }
+
+// claimedUser returns kvstore.Store.User. A token that does not name its user counts as a user of its own.
+func (c *caller) claimedUser() string { return cmp.Or(c.User(), c.token) }
 
 func (c *caller) Attach(ctx context.Context, token string) context.Context {
 	pairs := []string{rpc.ForwardedFor, c.address, rpc.ForwardedCertificate, c.certificate}

@@ -22,6 +22,10 @@ const deniedInterval = time.Minute
 
 // A Sender writes the copies of one report. Its zero value is ready to use. It is not safe for concurrent use.
 type Sender struct {
+	// MayRead, if not nil, returns false if the user certainly may not read the keys with a prefix. The shared copy is then
+	// skipped while the private one is permitted, so that the audit log has no denial for it.
+	MayRead func(ctx context.Context, prefix string) bool
+
 	authenticated   time.Time // when authentication was last seen enabled; zero if it is disabled
 	private, shared copyWriter
 }
@@ -84,6 +88,9 @@ func (s *Sender) write(ctx context.Context, store kvstore.Store, r Report) error
 	private := r.registration()
 	private.Root = Root + r.Folder()
 	privateErr := s.private.sendUnlessDenied(ctx, store, private)
+	if privateErr == nil || services.InUse(privateErr) {
+		s.predictSharedDenial(ctx)
+	}
 	sharedErr := s.shared.sendUnlessDenied(ctx, store, r.Redacted().registration())
 	if !isDenial(privateErr) {
 		return s.private.markTwin(ctx, store, privateErr)
@@ -92,6 +99,15 @@ func (s *Sender) write(ctx context.Context, store kvstore.Store, r Report) error
 		s.private.retryAt, s.shared.retryAt = time.Time{}, time.Time{}
 	}
 	return s.shared.markTwin(ctx, store, sharedErr)
+}
+
+// predictSharedDenial postpones the next attempt to write the shared copy, as a denial would, if it is due and cannot succeed.
+func (s *Sender) predictSharedDenial(ctx context.Context) {
+	w := &s.shared
+	wasPermitted := w.last != nil && w.retryAt.IsZero()
+	if s.MayRead != nil && !wasPermitted && !time.Now().Before(w.retryAt) && !s.MayRead(ctx, services.Prefix+Service+"/") {
+		w.retryAt = time.Now().Add(deniedInterval)
+	}
 }
 
 // checkAuthentication updates s.authenticated. Once it is disabled, it withdraws the private copy, which would hide the

@@ -84,6 +84,7 @@ func (ps *Polls) join(ctx context.Context, f release.Folder, p Poll, last versio
 		g.token = token
 	}
 	g.sender = machines.NewStatelessSender(token, p.Version == "" && token == p.Process)
+	g.sender.MayRead = f.MayRead
 	return g
 }
 

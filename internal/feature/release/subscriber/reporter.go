@@ -144,6 +144,7 @@ func (r *reporter) send(
 			continue
 		}
 		sender := r.senders[report.Target]
+		sender.MayRead = r.subscriber.MayRead // it may have been set after Prepare
 		err := write(sender, ctx, store.WithCallTimeout(timeout), report)
 		isOutage := failover.Transient(err) && !failover.Misdirected(err) && !services.InUse(err)
 		if ctx.Err() != nil || isOutage { // the views report an outage
