@@ -214,7 +214,10 @@ export class Client implements AsyncDisposable {
   /**
    * Waits for a lock, holds it while `action` runs, and returns the result of that. Pass the fence to {@link put}.
    *
-   * The signal and {@link close} end the wait. Afterwards they make `check` throw.
+   * The signal and {@link close} end the wait. Afterwards they make `check` throw, as the end of `action` does.
+   *
+   * If the lock was lost, the call rejects with a {@link LostError} even if `action` succeeds. A lock is not reentrant: a nested
+   * call waits for the outer one.
    */
   lock<T>(name: string, action: (fence: string, check: Check) => T | Promise<T>, options?: LockOptions): Promise<T>;
 

@@ -27,7 +27,8 @@ import (
 //	register SERVICE ID ADDRESS TAG...         register-string passes one string instead of a list
 //	resolve SERVICE
 //	work QUEUE TTL STYLE                       prints "ran QUEUE JOB NUMBER ATTEMPT"; the job "fail" throws, and "hold" never ends
-//	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and never ends
+//	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and runs until finish
+//	finish NAME                                ends the block of a lock with the style "hold"
 //	check NAME                                 calls the check of a lock, or of a queue's last job
 //	entry KEY, put KEY VALUE REVISION [FENCE], delete KEY REVISION
 //	get KEY, call METHOD PATH KEY              read the value or response as text

@@ -37,7 +37,8 @@ var errConflict = errors.New("the comparison has failed")
 // A goDriver implements the commands of a driver as a Go program would.
 type goDriver struct {
 	*client.Client
-	held sync.Map // the context of each lock or job, by the name of the lock or queue
+	held     sync.Map // the context of each lock or job, by the name of the lock or queue
+	finished sync.Map // a channel that ends the block of each lock
 }
 
 func drive(endpoint, user string) {
@@ -92,6 +93,10 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 		return nil, d.work(ctx, args[0], seconds(args[1]))
 	case "lock":
 		return nil, d.lock(ctx, args[0], seconds(args[1]), args[2], args[3])
+	case "finish":
+		finished, _ := d.finished.Load(args[0])
+		close(finished.(chan struct{}))
+		return nil, nil
 	case "check":
 		held, _ := d.held.Load(args[0])
 		return nil, context.Cause(held.(context.Context))
@@ -179,8 +184,11 @@ func (d *goDriver) lock(ctx context.Context, name string, ttl time.Duration, wai
 	}
 	if style == "hold" {
 		d.held.Store(name, l.Context())
+		finished := make(chan struct{})
+		d.finished.Store(name, finished)
 		fmt.Println("holding", name)
-		select {}
+		<-finished
+		return l.Unlock()
 	}
 	_, err = d.Txn(l.Context()).If(l.Fence()).Then(clientv3.OpPut("/"+name, "fenced")).Commit()
 	return errors.Join(err, l.Unlock())

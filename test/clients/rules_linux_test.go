@@ -36,6 +36,8 @@ var rules = []rule{
 	{name: "a missing revision", check: checkMissingRevision, except: "python java go"}, // only JavaScript has undefined
 	{name: "a refused folder", check: checkRefusedFolder},
 	{name: "the wait for a lock", check: checkLockWait, lastRelease: true},
+	{name: "a check after the release", check: checkReleased, lastRelease: true},
+	{name: "a block that outlives its lock", check: checkOutlivedLock, lastRelease: true},
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
 	{name: "many jobs", check: checkManyJobs, lastRelease: true},
 	{name: "an invalid job among many", check: checkInvalidJob},

@@ -4,6 +4,8 @@
 const { LostError } = require('./errors.js');
 const { TIMEOUT, now } = require('./timing.js');
 
+const GONE = 'it has expired or was deleted';
+
 /**
  * Renews a lock or claim while action runs, and gives it a check that throws when the work must stop.
  *
@@ -13,7 +15,8 @@ const { TIMEOUT, now } = require('./timing.js');
  * @param {Transport} transport
  * @param {AbortSignal} closing
  * @param {{path: string, ttl: number, granted: number}} grant granted is the earliest time at which the TTL may have begun
- * @param {(check: () => void) => T | Promise<T>} action
+ * @param {(check: () => void, checkHeld: () => void) => T | Promise<T>} action checkHeld throws only if another holder may have
+ *   begun. A closing client still renews its holds, so that is no loss
  * @returns {Promise<T>}
  */
 async function hold(transport, closing, { path, ttl, granted }, action) {
@@ -28,10 +31,14 @@ async function hold(transport, closing, { path, ttl, granted }, action) {
     renewed = Math.max(renewed, sent);
   };
 
-  const check = () => {
-    if (closing.aborted) loss ??= 'the client is closing';
+  const checkHeld = () => {
     if (now() - renewed > validity) loss ??= 'it was not renewed in time';
-    if (loss) throw new LostError(`no longer holding ${path}: ${loss}`);
+    if (loss) throw lostError(path, loss);
+  };
+
+  const check = () => {
+    checkHeld();
+    if (closing.aborted) throw lostError(path, 'the client is closing');
   };
 
   if (now() - renewed > ttl / 4) await renew(); // the request for it was repeated, or has moved between members
@@ -39,14 +46,23 @@ async function hold(transport, closing, { path, ttl, granted }, action) {
   // Renewals overlap, so that one that hangs does not delay the next.
   const timer = setInterval(() => {
     renew({ retryFor: 0, timeout: Math.min(ttl / 3, TIMEOUT) }).catch(error => {
-      if (error.status === 410) loss ??= 'it has expired or was deleted';
+      if (error.status === 410) loss ??= GONE;
     });
   }, (ttl / 10) * 1000);
   try {
-    return await action(check);
+    return await action(check, checkHeld);
   } finally {
     clearInterval(timer);
+    loss ??= 'it was released';
   }
 }
 
-module.exports = { hold };
+/**
+ * @param {string} path of a lock or claim
+ * @param {string} cause
+ */
+function lostError(path, cause) {
+  return new LostError(`no longer holding ${path}: ${cause}`);
+}
+
+module.exports = { GONE, hold, lostError };

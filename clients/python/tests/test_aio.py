@@ -140,6 +140,27 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         await asyncio.sleep(0.2)  # the task is not cancelled again
         self.assertEqual(getattr(asyncio.current_task(), "cancelling", lambda: 0)(), 0)
 
+    async def test_a_loss_at_the_end_of_a_block_replaces_no_exception(self):
+        for failure, expected in (None, kvorum.LostError), (KeyError, KeyError):
+            with self.assertRaises(expected):
+                async with self.client.lock(self.name):
+                    store.delete(read("locks/" + self.name)["holders"][0]["key"])
+                    if failure:
+                        raise failure
+
+    async def test_a_lock_object_serves_several_blocks(self):
+        lock, checks = self.client.lock(self.name), []
+
+        async def hold():
+            async with lock as (fence, check):
+                await self.client.put(self.name, "x", fence=fence)
+                checks.append(check)
+
+        await soon(asyncio.gather(hold(), hold()))
+        await hold()
+        for check in checks:
+            self.assertRaisesRegex(kvorum.LostError, "released", check)
+
     async def test_a_cancelled_wait_leaves_the_line(self):
         async def acquire():
             async with self.client.lock(self.name):

@@ -38,7 +38,7 @@ class FollowWithFutures(unittest.TestCase):
         self.assertEqual(self.config, {"value": "good"})
 
 
-class LockAsDecorator(unittest.TestCase):
+class LockObject(unittest.TestCase):
     def setUp(self):
         self.client, self.name = kvorum.Client(URL), unique()
         self.addCleanup(self.client.close)
@@ -51,6 +51,25 @@ class LockAsDecorator(unittest.TestCase):
 
         with ThreadPoolExecutor() as threads:
             self.assertEqual(list(threads.map(lambda _: count_holders(), range(2))), [1, 1])
+
+    def test_each_block_ends_its_own_hold(self):
+        lock = self.client.lock(self.name)
+
+        def succeed():
+            with lock as (fence, _):
+                self.client.put(self.name, "x", fence=fence)
+
+        succeed()
+        with ThreadPoolExecutor() as threads, self.assertRaises(kvorum.LostError), lock:
+            self.client.delete(read("locks/" + self.name)["holders"][0]["key"])
+            self.assertIsNone(threads.submit(succeed).exception())
+
+    def test_another_thread_can_end_a_block(self):
+        lock = self.client.lock(self.name)
+        with ThreadPoolExecutor() as threads:
+            _, check = threads.submit(lock.__enter__).result()
+        lock.__exit__(None, None, None)
+        self.assertRaisesRegex(kvorum.LostError, "released", check)
 
     def test_a_function_that_runs_after_its_call_is_refused(self):
         async def coroutine():

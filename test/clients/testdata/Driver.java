@@ -22,11 +22,13 @@ import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 
 /** The driver of ../drivers_linux_test.go: java Driver URL USER */
 final class Driver {
     private static final String OWN_THREAD = "driver";
     private static final Map<String, Runnable> CHECKS = new ConcurrentHashMap<>();
+    private static final Map<String, CountDownLatch> FINISHED = new ConcurrentHashMap<>();
     private static Set<Thread> initialThreads;
     private static Kvorum client;
     private static volatile Thread writer;
@@ -69,6 +71,7 @@ final class Driver {
             case "resolve" -> client.resolve(args.get(0));
             case "work" -> work(args.get(0), duration(args.get(1)), args.get(2));
             case "lock" -> lock(args.get(0), duration(args.get(1)), args.get(2), args.get(3));
+            case "finish" -> FINISHED.get(args.get(0)).countDown();
             case "check" -> CHECKS.get(args.get(0)).run();
             case "entry" -> {
                 return client.entry(args.get(0)).map(entry -> entry.value() + " " + entry.revision()).orElse("none");
@@ -189,8 +192,9 @@ final class Driver {
             case "future" -> Kvorum.Work.awaiting((fence, check) -> late(() -> putFenced(name, fence)));
             case "hold" -> (fence, check) -> {
                 CHECKS.put(name, check);
+                FINISHED.put(name, new CountDownLatch(1));
                 say("holding " + name);
-                Thread.sleep(Long.MAX_VALUE);
+                FINISHED.get(name).await();
             };
             default -> null;
         });

@@ -7,6 +7,7 @@ const client = new Client(process.argv[2], process.argv[3], {
   logger: { warn: message => console.log(`WARNING ${message}`), error: message => console.log(`ERROR ${message}`) },
 });
 /** @type {Record<string, () => void>} */ const checks = {};
+/** @type {Record<string, (value?: unknown) => void>} */ const finishers = {};
 const kinds = Object.entries({
   busy: [BusyError],
   conflict: [ConflictError],
@@ -83,10 +84,11 @@ const commands = {
       await client.put(`/${name}`, 'fenced', { fence });
       if (style !== 'hold') return;
       console.log(`holding ${name}`);
-      await forever;
+      await new Promise(resolve => (finishers[name] = resolve));
     });
     return client.lock(name, action, { ttl: Number(ttl), wait: wait ? Number(wait) : undefined });
   },
+  finish: name => finishers[name](),
   check: name => checks[name](),
   entry: key => client.entry(key).then(found => (found ? `${found.value} ${found.revision}` : 'none')),
   put: (key, value, revision, fence) => client.put(key, value, { ifRevision: revision ? Number(revision) : undefined, fence }),

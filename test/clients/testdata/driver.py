@@ -16,6 +16,7 @@ import kvorum
 logging.basicConfig(format="%(levelname)s %(message)s")
 client = kvorum.Client(sys.argv[1], sys.argv[2] or None)
 checks: dict[str, Callable[[], None]] = {}
+finished: dict[str, threading.Event] = {}
 KINDS = {
     kvorum.BusyError: "busy",
     kvorum.ConflictError: "conflict",
@@ -92,8 +93,9 @@ def lock(name: str, ttl: str, wait: str, style: str) -> None:
     with client.lock(name, ttl=number(ttl), wait=float(wait) if wait else None) as (fence, checks[name]):
         client.put("/" + name, "fenced", fence=fence)
         if style == "hold":
+            finished[name] = threading.Event()
             say("holding " + name)
-            threading.Event().wait()
+            finished[name].wait()
 
 
 def number(text: str) -> Any:
@@ -123,6 +125,7 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "resolve": client.resolve,
     "work": work,
     "lock": lock,
+    "finish": lambda name: finished[name].set(),
     "check": lambda name: checks[name](),
     "many": many,
     "entry": entry,

@@ -184,11 +184,13 @@ class Client:
     def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None) -> AbstractContextManager[Lock]:
         """Return a context manager that waits for a lock, renews it, and releases it.
 
-        close() ends the wait with ClosedError.
+        If the lock was lost during a block, the end of the block raises LostError. close() ends the wait with ClosedError.
+        The result can be used for any number of blocks, but a lock is not reentrant: a nested block waits for the outer one.
 
         Args:
             ttl: The seconds after which the lock expires if this process stops renewing it.
             wait: The seconds after which BusyError is raised if others still hold the lock. It may be 0; None sets no limit.
+                In an outage, UnavailableError is raised instead, after at least 2 s and at most 30 s of retries.
         """
         return Holding(partial(self._locker(name, ttl, wait), None))
 

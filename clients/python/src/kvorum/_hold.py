@@ -44,13 +44,22 @@ class Hold:
     def check(self) -> None:
         """Raise LostError if the work must stop."""
         if os.getpid() != self._pid:
-            self._loss = "it belongs to the process that has forked this one"
+            raise self._error("it belongs to the process that has forked this one")
+        if self._done.is_set():
+            raise self._error(self._loss or "it was released")
+        self.check_held()
         if self._closing.is_set():
-            self._loss = self._loss or "the client is closing"
+            raise self._error("the client is closing")
+
+    def check_held(self) -> None:
+        """Raise LostError if another holder may have begun. A closing client still renews its holds, so that is no loss."""
         if time.monotonic() - self._renewed > self._ttl - min(_RESERVE, 0.3 * self._ttl):
             self._loss = self._loss or "it was not renewed in time"
         if self._loss:
-            raise LostError(f"no longer holding {self._path}: {self._loss}")
+            raise self._error(self._loss)
+
+    def _error(self, cause: str) -> LostError:
+        return LostError(f"no longer holding {self._path}: {cause}")
 
     def _renew(self) -> None:
         sent, period = self._renewed, self._ttl / 10
@@ -61,6 +70,6 @@ class Hold:
                 self._transport.send("PUT", self._path, retry_for=0, timeout=min(self._ttl / 3, TIMEOUT))
                 self._renewed = sent
             except Error as error:
-                if error.status == 410:
+                if error.status == 410 and not self._done.is_set():  # otherwise the release may have overtaken it
                     self._loss = "it has expired or was deleted"
                     return

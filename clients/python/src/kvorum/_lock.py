@@ -8,14 +8,18 @@ import uuid
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import wraps
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
-from ._errors import BusyError, ClosedError, Error, RejectedError
+from ._errors import BusyError, ClosedError, Error, LostError, RejectedError, UnavailableError
 from ._hold import Hold
 from ._process import process_name
 from ._tasks import Tasks
-from ._timing import WAIT
+from ._timing import BRIEF_RETRY, FINAL_RETRY, RETRY, WAIT
 from ._transport import Transport, path_of
+
+_T = TypeVar("_T")
+
+_INTERVAL = 0.5  # the least seconds between two requests for a lock
 
 
 class Lock(NamedTuple):
@@ -30,17 +34,38 @@ class Lock(NamedTuple):
     check: Callable[[], None]
 
 
+class Blocks(Generic[_T]):
+    """The running blocks of one lock object, by thread or task. There are several if one has outlived its lock."""
+
+    def __init__(self) -> None:
+        self._running: list[tuple[object, _T]] = []
+
+    def add(self, owner: object, block: _T) -> None:
+        self._running.append((owner, block))
+
+    def take(self, owner: object) -> _T:
+        """Remove the owner's innermost block. Frameworks may end a block on another thread or task, which gets the oldest."""
+        running = self._running.copy()
+        entry = next((entry for entry in reversed(running) if entry[0] == owner), running[0])
+        self._running.remove(entry)
+        return entry[1]
+
+
 class Holding(AbstractContextManager[Lock]):
-    """Holds a lock during a block, or during each call of a function that it decorates."""
+    """Holds a lock during each block that enters it, or during each call of a function that it decorates."""
 
     def __init__(self, hold: Callable[[], AbstractContextManager[Lock]]) -> None:
-        self._hold, self._block = hold, hold()
+        self._hold = hold
+        self._blocks: Blocks[AbstractContextManager[Lock]] = Blocks()
 
     def __enter__(self) -> Lock:
-        return self._block.__enter__()
+        block = self._hold()
+        lock = block.__enter__()
+        self._blocks.add(threading.get_ident(), block)
+        return lock
 
     def __exit__(self, *failure: Any) -> bool | None:
-        return self._block.__exit__(*failure)
+        return self._blocks.take(threading.get_ident()).__exit__(*failure)
 
     def __call__(self, function: Callable[..., object]) -> Callable[..., object]:
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
@@ -60,7 +85,10 @@ class Holding(AbstractContextManager[Lock]):
 def hold_lock(
     transport: Transport, tasks: Tasks, name: str, ttl: int, wait: float | None, abandoned: threading.Event | None
 ) -> Iterator[Lock]:
-    """Acquire a lock, and release it after the block. Setting abandoned ends the wait, as closing the client does."""
+    """Acquire a lock, and release it after the block. Setting abandoned ends the wait, as closing the client does.
+
+    If the lock was lost, and the block has no exception of its own, raise LostError.
+    """
     tasks.check_open()
     path, pid = path_of("locks", name), os.getpid()
     # The ticket keeps our place in line between requests.
@@ -77,24 +105,44 @@ def hold_lock(
     try:
         with Hold(transport, tasks.closing, holder, ttl, sent + grant.get("waited_ms", 0) / 1000) as hold:
             yield Lock(grant["fence"], hold.check)
+            if os.getpid() == pid:
+                hold.check_held()
     finally:
-        if os.getpid() == pid:  # a forked child must not release its parent's lock
-            with suppress(Error):  # the lock then expires
-                transport.send_final("DELETE", holder)
+        was_gone = os.getpid() == pid and _release(transport, holder)  # a forked child must not release its parent's lock
+    if was_gone:
+        raise LostError(f"no longer holding {holder}: it has expired or was deleted")
+
+
+def _release(transport: Transport, holder: str) -> bool:
+    """Return whether the lock had already ended. After any other failure, it expires."""
+    try:
+        transport.write("DELETE", holder, retry_for=FINAL_RETRY, final=True)
+    except Error as error:
+        return isinstance(error, RejectedError) and error.status == 410  # so no earlier attempt has released it
+    return False
 
 
 def _acquire(
     transport: Transport, tasks: Tasks, path: str, entry: dict[str, Any], wait: float, abandoned: threading.Event | None
 ) -> tuple[Any, float]:
-    """Return the grant, and when the request for it was sent."""
+    """Return the grant, and when the first request that may have obtained it was sent.
+
+    The transport would repeat a request with its original wait, and so exceed the deadline. So this loop repeats it.
+    """
     deadline = time.monotonic() + wait
+    unanswered: float | None = None  # when the first request after the last response was sent
     while not (abandoned and abandoned.is_set()):
         sent = time.monotonic()
+        unanswered = sent if unanswered is None else unanswered
         milliseconds = math.ceil(1000 * min(WAIT, max(0, deadline - sent)))
         try:
-            grant = json.loads(transport.send("POST", path, {**entry, "wait": f"{milliseconds}ms"}).body)
+            grant = json.loads(transport.send("POST", path, {**entry, "wait": f"{milliseconds}ms"}, retry_for=0).body)
             tasks.check_open()
-            return grant, sent
+            return grant, unanswered
+        except UnavailableError:
+            limit = min(max(deadline, unanswered + BRIEF_RETRY), unanswered + RETRY)
+            if time.monotonic() >= limit:
+                raise
         except RejectedError as error:
             if error.status != 409 or "limit" in error.details:  # with a limit, the name belongs to a semaphore
                 raise
@@ -102,7 +150,8 @@ def _acquire(
                 with suppress(Error):  # the place in line then expires
                     _remove_waiter(transport, path, error.details)
                 raise BusyError(error.status, str(error), error.details) from None
-        tasks.closing.wait(min(sent + 0.5, deadline) - time.monotonic())
+            unanswered, limit = None, deadline
+        tasks.closing.wait(min(sent + _INTERVAL, limit) - time.monotonic())
         tasks.check_open()
     raise ClosedError("the wait for the lock was cancelled")
 

@@ -96,10 +96,11 @@ class Transport:
         *,
         retry_for: float = RETRY,
         headers: Mapping[str, str] | None = None,
+        final: bool = False,
     ) -> Response:
         """Send a write of the application, which must not see RejectedError if any attempt may have been applied."""
         try:
-            return self.send(method, path, query, body, retry_for=retry_for, headers=headers)
+            return self.send(method, path, query, body, retry_for=retry_for, headers=headers, final=final)
         except RejectedError as error:
             if error._covers_all_attempts:
                 raise

@@ -7,7 +7,7 @@ import ssl
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncContextDecorator, asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial
 from types import TracebackType
@@ -19,7 +19,7 @@ from ._callbacks import check_callback
 from ._errors import ClosedError, LostError
 from ._folder import Folder
 from ._keys import Entry
-from ._lock import Lock
+from ._lock import Blocks, Lock
 from ._tasks import Tasks, log
 from ._timing import RETRY, TTL
 from ._transport import Response, cancellation
@@ -119,7 +119,7 @@ class Client:
 
     def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None) -> AbstractAsyncContextManager[Lock]:
         """Return a context manager for "async with". If the lock is lost, its block is cancelled, and it raises LostError."""
-        return _hold(self._client._locker(name, ttl, wait))
+        return _Holding(self._client._locker(name, ttl, wait))
 
     def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> Awaitable[None]:
         """Run handle(job, check) for one job at a time, until close(). It returns at once, so awaiting it is optional."""
@@ -243,9 +243,26 @@ class _OnLoop:
             raise error
 
 
+class _Holding(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
+    """Holds a lock during each block that enters it, or during each call of a function that it decorates."""
+
+    def __init__(self, locker: Callable[[threading.Event], AbstractContextManager[Lock]]) -> None:
+        self._locker = locker
+        self._blocks: Blocks[AbstractAsyncContextManager[Lock]] = Blocks()
+
+    async def __aenter__(self) -> Lock:
+        block = _hold(self._locker)
+        lock = await block.__aenter__()
+        self._blocks.add(asyncio.current_task(), block)
+        return lock
+
+    async def __aexit__(self, *failure: Any) -> bool | None:
+        return await self._blocks.take(asyncio.current_task()).__aexit__(*failure)
+
+
 @asynccontextmanager
 async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]]) -> AsyncIterator[Lock]:
-    """Let a thread acquire, watch and release a lock. A decorator reuses the argument for each call, so it must have no state."""
+    """Let a thread acquire, watch and release a lock."""
     done = threading.Event()  # ends the wait, or releases the lock
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     granted: asyncio.Future[Lock] = loop.create_future()
@@ -288,6 +305,9 @@ async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]
         is_inside = False
         done.set()
         if granted.done():
-            await holder
+            try:
+                await holder
+            except LostError as error:  # it must not replace an exception of the block
+                loss = loss or error
     if loss:
         raise loss

@@ -10,6 +10,8 @@ import java.util.concurrent.atomic.AtomicReference;
  * it receives a renewal. The holder counts from when it sent the last successful one, which is earlier.
  */
 final class Hold implements AutoCloseable {
+    static final String GONE = "it has expired or was deleted";
+
     private static final Duration RESERVE_MAX = Duration.ofSeconds(3);
 
     private final Transport transport;
@@ -47,13 +49,19 @@ final class Hold implements AutoCloseable {
 
     /** Throws a LostException if the work must stop. */
     void check() {
-        if (closing.isSet()) lose("the client is closing");
+        checkHeld();
+        if (closing.isSet()) throw new LostException(path, "the client is closing");
+    }
+
+    /** Throws a LostException if another holder may have begun. A closing client still renews its holds, so that is no loss. */
+    void checkHeld() {
         if (Timing.since(renewed).compareTo(validity) > 0) lose("it was not renewed in time");
-        if (loss.get() != null) throw new LostException("no longer holding " + path + ": " + loss.get());
+        if (loss.get() != null) throw new LostException(path, loss.get());
     }
 
     @Override
     public void close() {
+        lose("it was released");
         done.set();
         renewer.interrupt();
         Tasks.awaitEnd(renewer);
@@ -67,7 +75,7 @@ final class Hold implements AutoCloseable {
                     renew(new Request("PUT", path).retryFor(Duration.ZERO).timeout(renewalTimeout));
                 } catch (Kvorum.Failure e) {
                     if (e.status == 410) {
-                        lose("it has expired or was deleted");
+                        lose(GONE);
                         return;
                     }
                 }

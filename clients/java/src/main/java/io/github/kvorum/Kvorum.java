@@ -548,13 +548,15 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
-     * Waits for a lock, and holds it while the calling thread does some work.
+     * Waits for a lock, and holds it while the calling thread does some work. A lock is not reentrant: a nested call waits for the
+     * outer one.
      *
      * @param name the name of the lock
      * @param work receives the fence, for {@link #put(String, byte[], Map)}
      * @throws Failure if a request fails
      * @throws InterruptedException if the thread is interrupted
      * @throws ClosedException if the client is closed
+     * @throws LostException if the lock was lost during the work, even if that has succeeded
      * @throws Exception if the work throws it
      */
     public void lock(String name, Work work) throws Exception {

@@ -14,9 +14,10 @@ final class Lock implements AutoCloseable {
     private final String path;
     private final Kvorum.LockOptions options;
     private final String ticket = UUID.randomUUID().toString(); // keeps our place in line between requests
-    private boolean isPending; // a request has not ended, and may have created the entry
+    private boolean isPending; // a request has no response, and may have created the entry
     private Object id; // null until a response has named it
     private RejectedException busy; // the last response, if others hold the lock
+    private long unanswered; // when the first request after the last response was sent
 
     Lock(Transport transport, Tasks tasks, String name, Kvorum.LockOptions options) {
         this.transport = transport;
@@ -25,42 +26,75 @@ final class Lock implements AutoCloseable {
         this.options = options;
     }
 
-    /** Waits for the lock, and renews it during the work. */
+    /** Waits for the lock, and renews it during the work. If the lock was lost, and the work has succeeded, it throws a LostException. */
     void run(Kvorum.Work work) throws Exception {
-        long began = System.nanoTime();
-        long sent;
-        Map<String, Object> grant;
-        while (true) {
-            tasks.checkOpen();
-            sent = System.nanoTime();
-            var left = waitLeft(began);
-            grant = request(Timing.min(left, Timing.WAIT), Timing.min(Timing.max(left, Timing.BRIEF_RETRY), Timing.RETRY));
-            if (grant != null) break;
-            if (waitLeft(began).isZero()) throw new BusyException(busy);
-            tasks.closing.await(Timing.min(INTERVAL.minus(Timing.since(sent)), waitLeft(began)));
-        }
+        var grant = acquire();
         tasks.checkOpen();
         long waitedMillis = grant.containsKey("waited_ms") ? Json.asLong(grant.get("waited_ms")) : 0;
-        long granted = sent + TimeUnit.MILLISECONDS.toNanos(waitedMillis);
-        try (var hold = Hold.start(transport, tasks.closing, path + "/" + id, options.ttl, granted)) {
+        long granted = unanswered + TimeUnit.MILLISECONDS.toNanos(waitedMillis);
+        var holder = path + "/" + id;
+        try (var hold = Hold.start(transport, tasks.closing, holder, options.ttl, granted)) {
             work.run(Json.as(String.class, grant.get("fence")), hold::check);
+            hold.checkHeld();
+        }
+        if (leave()) throw new LostException(holder, Hold.GONE);
+    }
+
+    /** Returns the grant. The transport would repeat a request with its original wait, and so exceed the limit. So this loop repeats it. */
+    private Map<String, Object> acquire() throws Kvorum.Failure, InterruptedException {
+        long began = System.nanoTime();
+        while (true) {
+            tasks.checkOpen();
+            long sent = System.nanoTime();
+            if (!isPending) unanswered = sent;
+            Duration left;
+            try {
+                var grant = request(Timing.min(waitLeft(began), Timing.WAIT));
+                if (grant != null) return grant;
+                left = waitLeft(began);
+                if (left.isZero()) throw new BusyException(busy);
+            } catch (UnavailableException e) {
+                var outage = Timing.since(unanswered);
+                left = Timing.min(Timing.max(waitLeft(began), Timing.BRIEF_RETRY.minus(outage)), Timing.RETRY.minus(outage));
+                if (left.isZero() || left.isNegative()) {
+                    forget(); // an attempt to leave the line would exceed the limit
+                    throw e;
+                }
+            }
+            tasks.closing.await(Timing.min(INTERVAL.minus(Timing.since(sent)), left));
         }
     }
 
-    /** An entry that remains delays the other waiters until it expires, so this also works on an interrupted thread. */
     @Override
     public void close() {
+        leave();
+    }
+
+    /**
+     * Removes the entry, and returns whether it had already ended. An entry that remains delays the other waiters until it expires,
+     * so this also works on an interrupted thread.
+     */
+    private boolean leave() {
         boolean interrupted = Thread.interrupted();
         try {
-            if (isPending) request(Duration.ZERO, Duration.ZERO);
-            if (id != null) transport.send(new Request("DELETE", path + "/" + id).asFinal());
+            if (isPending) request(Duration.ZERO);
+            if (id != null) transport.send(new Request("DELETE", path + "/" + id).asWrite().asFinal());
         } catch (InterruptedException e) {
             interrupted = true;
+        } catch (RejectedException e) {
+            return e.status == 410; // so no earlier attempt has removed it
         } catch (Kvorum.Failure e) {
-            // The entry has ended, or will expire.
+            // The entry will expire.
         } finally {
+            forget();
             if (interrupted) Thread.currentThread().interrupt();
         }
+        return false;
+    }
+
+    private void forget() {
+        isPending = false;
+        id = null;
     }
 
     private Duration waitLeft(long began) {
@@ -68,19 +102,18 @@ final class Lock implements AutoCloseable {
     }
 
     /** Returns the grant, or null if others hold the lock. */
-    private Map<String, Object> request(Duration wait, Duration retryFor) throws Kvorum.Failure, InterruptedException {
+    private Map<String, Object> request(Duration wait) throws Kvorum.Failure, InterruptedException {
         isPending = true;
         try {
             var query = Map.of("ticket", ticket, "ttl", options.ttl, "wait", wait, "owner", ThisProcess.NAME);
-            var grant = transport.sendForJson(new Request("POST", path).with(query).retryFor(retryFor));
+            var grant = transport.sendForJson(new Request("POST", path).with(query).retryFor(Duration.ZERO));
             isPending = false;
             id = grant.get("id");
             return grant;
-        } catch (Kvorum.Failure e) {
+        } catch (RejectedException e) {
             isPending = false;
-            // With a limit, the name belongs to a semaphore.
-            if (!(e instanceof RejectedException rejection) || e.status != 409 || rejection.details.containsKey("limit")) throw e;
-            busy = rejection;
+            if (e.status != 409 || e.details.containsKey("limit")) throw e; // with a limit, the name belongs to a semaphore
+            busy = e;
             id = busy.details.get("id");
             return null;
         }

@@ -4,7 +4,7 @@ package io.github.kvorum;
 public final class LostException extends IllegalStateException {
     private static final long serialVersionUID = 1;
 
-    LostException(String message) {
-        super(message);
+    LostException(String path, String cause) {
+        super("no longer holding " + path + ": " + cause);
     }
 }
