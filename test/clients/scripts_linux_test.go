@@ -39,6 +39,7 @@ var scripts = []script{
 	{"a long wait for a lock", scripted.checkTicket},
 	{"an acknowledgement in a long outage", scripted.checkAcknowledgement},
 	{"a stop during a take", scripted.checkPendingTake},
+	{"a stop while idle", scripted.checkIdleClose},
 	{"a stop during a batch", scripted.checkUncertainBatch},
 	{"an unhealthy candidate in an outage", scripted.checkRevert},
 	{"a start with a cache", scripted.checkStarts},
@@ -274,6 +275,38 @@ func (s scripted) checkPendingTake() {
 	if value := receive(s, "the return of the job", interrupted); value != "true" && value != "1" {
 		s.t.Errorf("the job is returned with interrupted=%s", value)
 	}
+}
+
+// checkIdleClose requires that close ends the long polls of a worker and a follower, and then settles the take and withdraws the report.
+// The server responds to a poll just before the client would give up, which leaves a busy machine ample time.
+func (s scripted) checkIdleClose() {
+	polls, settled, withdrawn := make(chan bool, 2), make(chan bool, 1), make(chan bool, 1)
+	s.serve(func(w http.ResponseWriter, r *http.Request) {
+		isTake := path.Base(r.URL.Path) == "take"
+		switch {
+		case r.FormValue("stopping") != "":
+			offer(withdrawn, true)
+		case isTake && r.FormValue("wait") == "":
+			offer(settled, true)
+		case !isTake && r.FormValue("version") == "":
+			fmt.Fprint(w, `{"version":"1","candidate":false,"keys":{"value":"good"}}`)
+		default:
+			offer(polls, true)
+			select {
+			case <-r.Context().Done():
+			case <-time.After(9 * time.Second):
+				s.t.Errorf("the client still waits for %s", r.URL.Path)
+			}
+		}
+	})
+	idle := s.another(s.url)
+	idle.want("ok", "follow", s.folder(), s.id, "plain", "plain")
+	idle.want("ok", "work", s.id, "600", "plain")
+	receive(s, "a poll", polls)
+	receive(s, "the other poll", polls)
+	idle.want("ok", "close")
+	receive(s, "the last take", settled)
+	receive(s, "the withdrawal", withdrawn)
 }
 
 // checkUncertainBatch requires that jobs without a response do not count as refused. Their producer would add them again.

@@ -1,8 +1,10 @@
 'use strict';
 
-/** @import { IncomingHttpHeaders } from 'node:http' */
-const { http, https, streams, tls } = require('./builtins.js');
+/** @import { ClientRequest, IncomingHttpHeaders } from 'node:http' */
+const { events, http, https, streams, tls } = require('./builtins.js');
 const { cachingLookup } = require('./lookup.js');
+
+const DELIVERY = 0.5; // the seconds in which the server receives a request, so that no later one overtakes it
 
 /**
  * @typedef {object} Attempt
@@ -11,6 +13,7 @@ const { cachingLookup } = require('./lookup.js');
  * @property {string | Uint8Array} [body]
  * @property {number} timeout in seconds, for the whole response
  * @property {AbortSignal} [signal]
+ * @property {AbortSignal} [closing] ends the request, but not before it has had time to arrive
  * @property {boolean} ref whether the request keeps the process running
  */
 
@@ -42,7 +45,7 @@ class Connections {
    * @param {Attempt} attempt
    * @returns {Promise<{status: number, headers: IncomingHttpHeaders, body: Buffer}>}
    */
-  exchange(url, { method, headers, body, timeout, signal, ref }) {
+  exchange(url, { method, headers, body, timeout, signal, closing, ref }) {
     const request = this.#protocol.request(url, { method, headers, signal, agent: this.#agent });
     const response = new Promise((resolve, reject) => {
       const timer = setTimeout(() => request.destroy(new Error(`no response within ${timeout} s`)), timeout * 1000).unref();
@@ -53,6 +56,7 @@ class Connections {
       });
     });
     if (!ref) request.on('socket', socket => socket.unref()); // the agent reverses this when it reuses the socket
+    if (closing) abortAfterDelivery(request, closing);
     request.end(body);
     return response;
   }
@@ -61,6 +65,18 @@ class Connections {
   close() {
     for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy();
   }
+}
+
+/**
+ * @param {ClientRequest} request
+ * @param {AbortSignal} signal
+ */
+function abortAfterDelivery(request, signal) {
+  const timer = setTimeout(() => {
+    const listener = events.addAbortListener(signal, () => request.destroy(signal.reason));
+    request.on('close', () => listener[Symbol.dispose]());
+  }, DELIVERY * 1000).unref();
+  request.on('close', () => clearTimeout(timer));
 }
 
 module.exports = { Connections };

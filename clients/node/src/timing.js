@@ -4,7 +4,7 @@
 const { timers } = require('./builtins.js');
 
 const TTL = 10; // until a registration expires, and by default a lock or claim
-const WAIT = 5; // of a long poll, which therefore delays close()
+const WAIT = 5; // of a long poll
 const TIMEOUT = 5; // of one attempt, in addition to the wait of a long poll
 const RETRY = 30; // how long the application's requests are repeated
 const BRIEF_RETRY = 2; // outlasts a change of the leader

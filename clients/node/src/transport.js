@@ -22,6 +22,7 @@ const SECONDS_BY_UNIT = { '': 1, ms: 0.001, s: 1, m: 60, h: 3600 };
  * @property {string} [key] the idempotency key; default: a new one
  * @property {AbortSignal} [signal]
  * @property {boolean} [final] close() does not end the retries
+ * @property {boolean} [abortable] close() also ends the wait for a response
  * @property {boolean} [ref] whether the request keeps the process running; default: true
  */
 
@@ -64,7 +65,8 @@ class Transport {
       for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value));
     }
     const headers = { ...this.#login, ...options.headers, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
-    const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, ref };
+    const closing = options.abortable ? this.#closing : undefined;
+    const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, closing, ref };
     const deadline = now() + retryFor;
     for (let delay = 0.05, mayBeApplied = false; ; delay = Math.min(2 * delay, 0.5)) {
       signal?.throwIfAborted();

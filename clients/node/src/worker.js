@@ -53,7 +53,8 @@ class Worker {
   async #step() {
     const key = (this.#pendingKey ??= crypto.randomUUID());
     const sent = now();
-    const job = await this.#transport.send('POST', `${this.#path}/take`, { ...this.#take, wait: WAIT }, { retryFor: BRIEF_RETRY, key });
+    const options = { retryFor: BRIEF_RETRY, key, abortable: true };
+    const job = await this.#transport.send('POST', `${this.#path}/take`, { ...this.#take, wait: WAIT }, options);
     this.#pendingKey = undefined;
     await this.#process(job, sent);
   }

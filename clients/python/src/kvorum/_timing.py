@@ -1,7 +1,7 @@
 """The client's time limits, in seconds."""
 
 TTL = 10  # until a registration expires, and by default a lock or claim
-WAIT = 5  # of a long poll. That of a worker delays close()
+WAIT = 5  # of a long poll
 TIMEOUT = 5  # of one attempt, in addition to the wait of a long poll
 RETRY = 30  # how long the application's requests are repeated
 BRIEF_RETRY = 2  # outlasts a change of the leader

@@ -61,9 +61,8 @@ class Worker:
     def _step(self) -> None:
         self._pending_key = self._pending_key or str(uuid.uuid4())
         sent = time.monotonic()
-        job = self._transport.send(
-            "POST", self._path + "/take", {**self._take, "wait": WAIT}, retry_for=BRIEF_RETRY, key=self._pending_key
-        )
+        path, query = self._path + "/take", {**self._take, "wait": WAIT}
+        job = self._transport.send("POST", path, query, retry_for=BRIEF_RETRY, key=self._pending_key, abortable=True)
         self._pending_key = None
         self._process(job, sent)
 

@@ -12,6 +12,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import javax.net.ssl.SSLContext;
@@ -23,6 +24,8 @@ import javax.net.ssl.SSLContext;
  * threads, and a later request starts new ones.
  */
 final class Connections {
+    private static final Duration ABORT_INTERVAL = Duration.ofMillis(500);
+
     private final SSLContext tls; // null for the JVM's default
 
     // Guarded by this.
@@ -38,21 +41,35 @@ final class Connections {
     /**
      * Sends a request once. HttpClient's own timeout does not cover the body of a response, and its sendAsync delivers responses
      * through the common ForkJoinPool, which the application may occupy. So a thread of this client calls send, and is
-     * interrupted after the timeout.
+     * interrupted after the timeout. Unless abort is null, setting it ends the request with a ClosedException.
      */
-    <T> HttpResponse<T> exchange(HttpRequest request, BodyHandler<T> handler, Duration timeout)
+    <T> HttpResponse<T> exchange(HttpRequest request, BodyHandler<T> handler, Duration timeout, Event abort)
             throws ExecutionException, InterruptedException, TimeoutException {
         var used = enter();
         try {
             var exchange = used.pool.submit(() -> used.http.send(request, handler));
             try {
-                return exchange.get(timeout.toMillis(), TimeUnit.MILLISECONDS);
+                return await(exchange, timeout, abort);
             } finally {
                 exchange.cancel(true);
             }
         } finally {
             leave();
         }
+    }
+
+    /** Checks abort only after a pause, so that the server has received the request before any later one. */
+    private static <T> T await(Future<T> response, Duration timeout, Event abort)
+            throws ExecutionException, InterruptedException, TimeoutException {
+        long began = System.nanoTime();
+        while (abort != null && timeout.minus(Timing.since(began)).compareTo(ABORT_INTERVAL) > 0) {
+            try {
+                return response.get(ABORT_INTERVAL.toMillis(), TimeUnit.MILLISECONDS);
+            } catch (TimeoutException e) {
+                if (abort.isSet()) throw new ClosedException();
+            }
+        }
+        return response.get(timeout.minus(Timing.since(began)).toMillis(), TimeUnit.MILLISECONDS);
     }
 
     synchronized void close() {

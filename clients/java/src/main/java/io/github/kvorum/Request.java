@@ -26,6 +26,7 @@ final class Request {
     final Map<String, String> headers = new LinkedHashMap<>();
     byte[] body = {};
     String key = UUID.randomUUID().toString();
+    boolean isAbortable;
     Duration retryFor = Timing.RETRY;
     boolean isFinal;
     boolean isWrite;
@@ -74,6 +75,12 @@ final class Request {
 
     Request retryFor(Duration retryFor) {
         this.retryFor = retryFor;
+        return this;
+    }
+
+    /** Sets whether close also ends the wait for a response, with a ClosedException. */
+    Request abortable(boolean isAbortable) {
+        this.isAbortable = isAbortable;
         return this;
     }
 

@@ -7,7 +7,7 @@ final class Timing {
     /** Until a registration expires, and by default a lock or claim. */
     static final Duration TTL = Duration.ofSeconds(10);
 
-    /** Of a long poll, which therefore delays {@code close}. */
+    /** Of a long poll. */
     static final Duration WAIT = Duration.ofSeconds(5);
 
     /** Of one attempt, in addition to the wait of a long poll. */

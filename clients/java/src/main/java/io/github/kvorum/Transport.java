@@ -86,7 +86,7 @@ final class Transport {
         if (authorization != null) message.header("Authorization", authorization);
         var timeout = request.attemptTimeout();
         try {
-            var response = connections.exchange(message.build(), handler, timeout);
+            var response = connections.exchange(message.build(), handler, timeout, request.isAbortable ? closing : null);
             if (response.statusCode() >= 300) throw failure(request, response);
             return response;
         } catch (ExecutionException e) {

@@ -54,7 +54,7 @@ final class Worker {
 
     private void step() throws Kvorum.Failure, InterruptedException {
         if (pendingKey == null) pendingKey = UUID.randomUUID().toString();
-        process(take().with("wait", Timing.WAIT).retryFor(Timing.BRIEF_RETRY));
+        process(take().with("wait", Timing.WAIT).retryFor(Timing.BRIEF_RETRY).abortable(true));
     }
 
     /** Returns the job that a take without a response may have claimed. */
