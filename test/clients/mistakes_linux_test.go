@@ -60,6 +60,9 @@ func checkCallbackStyles(d driver) {
 	}
 	if d.name == "java" {
 		d.t.Run("method reference health", func(t *testing.T) { checkHealth(d.in(t), "reference", works) })
+		for _, style := range []string{"future-default", "awaiting"} {
+			d.t.Run(style+" action", func(t *testing.T) { checkAction(d.in(t), style, works) })
+		}
 		for _, style := range []string{"future-work", "future-ttl", "future-bytes", "future-bytes-ttl"} { // each overload
 			d.t.Run(style+" handler", func(t *testing.T) { checkHandler(d.in(t), style, works) })
 		}

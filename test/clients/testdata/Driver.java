@@ -187,17 +187,20 @@ final class Driver {
 
     private static void lock(String name, Duration ttl, String wait, String style) throws Exception {
         var options = new Kvorum.LockOptions().ttl(ttl);
-        client.lock(name, wait.isEmpty() ? options : options.maxWait(duration(wait)), switch (style) {
-            case "plain" -> (fence, check) -> putFenced(name, fence);
-            case "future" -> Kvorum.Work.awaiting((fence, check) -> late(() -> putFenced(name, fence)));
-            case "hold" -> (fence, check) -> {
+        if (!wait.isEmpty()) options = options.maxWait(duration(wait));
+        switch (style) { // each style has a call of its own, so that the compiler selects the overload
+            case "plain" -> client.lock(name, options, (fence, check) -> putFenced(name, fence));
+            case "future" -> client.lock(name, options, (fence, check) -> late(() -> putFenced(name, fence)));
+            case "future-default" -> client.lock(name, (fence, check) -> late(() -> putFenced(name, fence)));
+            case "awaiting" -> client.lock(name, Kvorum.Work.awaiting((fence, check) -> late(() -> putFenced(name, fence))));
+            case "hold" -> client.lock(name, options, (fence, check) -> {
                 CHECKS.put(name, check);
                 FINISHED.put(name, new CountDownLatch(1));
                 say("holding " + name);
                 FINISHED.get(name).await();
-            };
-            default -> null;
-        });
+            });
+            default -> client.lock(name, options, null);
+        }
     }
 
     private static long putFenced(String name, String fence) throws Exception {

@@ -105,7 +105,7 @@ final class Probe {
             former.set(fence);
             client.put("/probe/java/fenced", "x", Map.of("fence", fence));
             var wait = new FutureTask<Void>(() -> {
-                client.lock(name, (otherFence, otherCheck) -> require(false));
+                client.lock(name, (otherFence, otherCheck) -> { require(false); });
                 return null;
             });
             var waiter = new Thread(wait);

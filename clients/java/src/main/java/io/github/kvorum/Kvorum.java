@@ -30,8 +30,9 @@ import javax.net.ssl.SSLContext;
  * {@code io.github.kvorum}. It repeats a request that the server rejects, and logs an error. Invalid arguments of {@code follow},
  * {@code register}, {@code lock} and {@code work} are an {@link IllegalArgumentException} of the call.
  *
- * <p>A callback without a result counts as done when it returns, and Java discards the future of a lambda that is used as one. For
- * such lambdas, use {@link #workAsync(String, AsyncHandler)}, {@link Apply#awaiting} and {@link Work#awaiting}.
+ * <p>If a lambda that is passed to {@code follow}, {@code lock} or {@code work} returns a future, the client awaits it. A lambda
+ * that only calls a void method therefore needs braces. A variable of a type without a result, such as {@link Work}, cannot return
+ * a future, so declare it as {@link Work.Returning}, for example.
  */
 public final class Kvorum implements AutoCloseable {
     private final Tasks tasks = new Tasks();
@@ -564,6 +565,17 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
+     * Holds a lock as {@link #lock(String, Work)} does, until a future that the work returns has ended.
+     *
+     * @param name the name of the lock
+     * @param work receives the fence
+     * @throws Exception as for {@link #lock(String, Work)}, or if the future fails with it
+     */
+    public void lock(String name, Work.Returning work) throws Exception {
+        lock(name, (Work) work);
+    }
+
+    /**
      * Holds a lock as {@link #lock(String, Work)} does, with a TTL or a limit on the wait.
      *
      * @param name the name of the lock
@@ -577,6 +589,18 @@ public final class Kvorum implements AutoCloseable {
         try (var lock = new Lock(transport, tasks, name, Arguments.present("options", options))) {
             lock.run(work);
         }
+    }
+
+    /**
+     * Holds a lock as {@link #lock(String, LockOptions, Work)} does, until a future that the work returns has ended.
+     *
+     * @param name the name of the lock
+     * @param options such as {@code new LockOptions().maxWait(Duration.ZERO)}
+     * @param work receives the fence
+     * @throws Exception as for {@link #lock(String, LockOptions, Work)}, or if the future fails with it
+     */
+    public void lock(String name, LockOptions options, Work.Returning work) throws Exception {
+        lock(name, options, (Work) work);
     }
 
     /**
