@@ -162,7 +162,7 @@ class Follower {
     const query = { ...this.#reported, wait };
     const headers = { ...this.#participant.headers(), ...(known && { Prefer: 'return=minimal' }) };
     try {
-      const response = await this.#transport.send('POST', 'folder', query, { headers, retryFor: BRIEF_RETRY });
+      const response = await this.#transport.send('POST', 'folder', query, { headers, retryFor: BRIEF_RETRY, abortable: wait === WAIT });
       this.#participant.remember(response);
       return response.status === 204 && known ? known : { prefix: this.#identity.prefix, ...JSON.parse(response.text) };
     } catch (error) {

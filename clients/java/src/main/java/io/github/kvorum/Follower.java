@@ -140,7 +140,7 @@ final class Follower {
 
     private Content poll(Content known, Duration wait) throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
         reported = report(known);
-        var request = request(reported).with("wait", wait).retryFor(Timing.BRIEF_RETRY);
+        var request = request(reported).with("wait", wait).retryFor(Timing.BRIEF_RETRY).abortable(wait.equals(Timing.WAIT));
         if (known != null) request.header("Prefer", "return=minimal");
         try {
             var response = transport.send(request);
