@@ -36,7 +36,8 @@ function Download() {
 }
 
 export function Backups({ cluster }) {
-  const { value, error, reload } = useResult(() => api('backups'), [cluster.backup?.last, cluster.backup?.damaged?.join()]);
+  const { last, damaged } = cluster.backup ?? {};
+  const { value, error, reload } = useResult(() => api('backups'), [last, damaged?.join()]);
   const [busy, setBusy] = useState(null);
   const [checked, setChecked] = useState({});
   const [restoring, setRestoring] = useState(null);

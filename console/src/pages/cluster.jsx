@@ -249,6 +249,7 @@ function Add({ cluster, instead, close }) {
   const peer = cluster.members.find(m => m.answers && m.peer_urls[0])?.peer_urls[0] ?? '';
   const issues = cluster.members.some(m => m.machine?.own_ca); // only such a cluster has join tokens
   const command = `kvorum server --name ${name || 'NAME'} --join ${peer.replace(/^http:\/\//, '')}`;
+  const address = peer.replace(/^https?:\/\//, '');
   if (cluster.members.find(m => m.name === instead)?.witness)
     return (
       <Dialog title={`Replace ${instead}`} close={close}>
@@ -258,9 +259,7 @@ function Add({ cluster, instead, close }) {
           Then start another one, or the same one without its data.
           {issues && ' “kvorum join-token” prints its token on a machine of the cluster.'}
         </p>
-        <Command
-          command={`${issues ? 'KVORUM_JOIN_TOKEN=TOKEN ' : ''}kvorum witness --join ${peer.replace(/^https?:\/\//, '')}`}
-        />
+        <Command command={`${issues ? 'KVORUM_JOIN_TOKEN=TOKEN ' : ''}kvorum witness --join ${address}`} />
         <div class="choices">
           <button type="button" onClick={close}>
             Close
