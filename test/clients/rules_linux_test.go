@@ -81,12 +81,28 @@ func testRulesAtLastRelease(t *testing.T, languages []language) {
 	})
 }
 
+// rulesAtOnce limits the rules that run at a time in each language. Many of them start a runtime, and a request that gets too
+// little of the processors exceeds the libraries' limit of 5 s.
+const rulesAtOnce = 8
+
 func checkRules(t *testing.T, languages []language, rules []rule, admin cluster.User, url string) {
+	drivers := map[string]driver{}
+	for _, l := range languages {
+		drivers[l.name] = startDriver(t, l, admin, url, "", t.TempDir())
+	}
+	// A runtime loads its HTTP client during the first request. So that precedes all rules, and is a call that is retried for 30 s.
+	for _, d := range drivers {
+		d.want("ok", "entry", d.id)
+	}
 	concurrently(t, languages, language.String, func(t *testing.T, l language) {
-		d := startDriver(t, l, admin, url, "", t.TempDir())
+		d, turns := drivers[l.name].in(t), make(chan struct{}, rulesAtOnce)
 		d.want("ok", "resolve", d.id)
 		own := slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return strings.Contains(r.except, l.name) })
-		concurrently(t, own, func(r rule) string { return r.name }, func(t *testing.T, r rule) { r.check(d.in(t)) })
+		concurrently(t, own, func(r rule) string { return r.name }, func(t *testing.T, r rule) {
+			turns <- struct{}{}
+			defer func() { <-turns }()
+			r.check(d.in(t))
+		})
 		d.want("ok", "close")
 	})
 }
