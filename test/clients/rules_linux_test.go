@@ -40,6 +40,7 @@ var rules = []rule{
 	{name: "a block that outlives its lock", check: checkOutlivedLock, lastRelease: true},
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
 	{name: "many jobs", check: checkManyJobs, lastRelease: true},
+	{name: "the default attempts of many jobs", check: checkDefaultAttempts},
 	{name: "an invalid job among many", check: checkInvalidJob},
 	{name: "uncertain writes", check: checkUncertainWrites, except: "go"},        // it does not use HTTP
 	{name: "a cancelled write", check: checkCancelledWrite, except: "python go"}, // test_aio.py has Python's
@@ -134,7 +135,6 @@ func checkAttempts(d driver) {
 	d.admin.Await("GET queues/"+d.id+"/dead", `"worker":"`+d.processName()+`"`)
 }
 
-// checkBrokenWorker lets the driver fail each job, while the test succeeds with others.
 // checkManyJobs lets the driver add jobs that contain their numbers. The first two have the same ID, and the last has some attempts. It
 // responds with the statuses of the second and the last.
 func checkManyJobs(d driver) {
@@ -148,6 +148,13 @@ func checkManyJobs(d driver) {
 	}
 }
 
+func checkDefaultAttempts(d driver) {
+	d.want("ok", "many", d.id, "3", "1")
+	d.admin.Want("POST queues/"+d.id+"/take?ttl=1h", "", 200, "")
+	d.admin.Want("GET queues/"+d.id+"/claims", "", 200, `"max_attempts":18,`)
+}
+
+// checkBrokenWorker lets the driver fail each job, while the test succeeds with others.
 func checkBrokenWorker(d driver) {
 	const pausing, jobsMax = "pausing between jobs until one succeeds", 8
 	var claims []string

@@ -11,10 +11,10 @@ public final class Job {
 
     final byte[] body;
     final long delaySeconds;
-    final int attempts;
+    final Integer attempts; // null for the server's default
     final String id; // may be null
 
-    private Job(byte[] body, long delaySeconds, int attempts, String id) {
+    private Job(byte[] body, long delaySeconds, Integer attempts, String id) {
         this.body = body;
         this.delaySeconds = delaySeconds;
         this.attempts = attempts;
@@ -39,7 +39,7 @@ public final class Job {
      */
     public static Job of(byte[] body) {
         if (body.length > BYTES_MAX) throw new IllegalArgumentException("a job must not be larger than 256 KiB");
-        return new Job(body.clone(), 0, 5, null);
+        return new Job(body.clone(), 0, null, null);
     }
 
     /**
