@@ -1,0 +1,108 @@
+//go:build process && linux
+
+package clients
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/kvorum/kvorum/internal/cli/clientcmd"
+)
+
+// A counterpart says what the libraries have for a flag of a command. Exactly one field is set.
+type counterpart struct {
+	rule   string // the name of the rule or script that checks the same behavior
+	reason string // why the libraries lack it
+}
+
+var lockFlags = map[string]counterpart{
+	"ttl":          {rule: "idle and cut off"},
+	"wait":         {rule: "the wait for a lock"},
+	"min-hold":     {reason: "a block can sleep until the time has passed"},
+	"limit":        {reason: "the Go client has no semaphores either; the route takes the parameter limit"},
+	"owner":        {reason: "a library describes its holder by program, host and PID"},
+	"keep-running": {reason: "a library cannot stop a block, which continues unless it calls its check"},
+	"finish-wait":  {reason: "the program handles its own signals, and closes the client after its block"},
+}
+
+var electFlags = map[string]counterpart{
+	"ttl":          {reason: "the libraries have no elections"},
+	"wait":         {reason: "the libraries have no elections"},
+	"listen":       {reason: "the libraries have no elections"},
+	"owner":        lockFlags["owner"],
+	"keep-running": lockFlags["keep-running"],
+	"finish-wait":  lockFlags["finish-wait"],
+}
+
+var registerFlags = map[string]counterpart{
+	"id":              {rule: "several processes"},
+	"tag":             {rule: "tags"},
+	"weight":          {reason: "each instance of a library has the default weight"},
+	"meta":            {reason: "the libraries register only an address and tags"},
+	"ttl":             {reason: "the processes that share an instance must agree on its TTL, so it is fixed"},
+	"note":            {reason: "a note reports the progress of a command that cannot call the API"},
+	"note-file":       {reason: "a note reports the progress of a command that cannot call the API"},
+	"leader":          {reason: "a program can register while it holds a lock"},
+	"also":            {reason: "it writes the keys of other programs' formats, which is the job of an agent"},
+	"check":           {reason: "the command probes another process, whereas a library runs within the service"},
+	"check-command":   {reason: "it configures the command's probes"},
+	"no-check":        {reason: "it configures the command's probes"},
+	"check-insecure":  {reason: "it configures the command's probes"},
+	"check-header":    {reason: "it configures the command's probes"},
+	"check-redirects": {reason: "it configures the command's probes"},
+	"check-interval":  {reason: "it configures the command's probes"},
+	"check-timeout":   {reason: "it configures the command's probes"},
+	"fail-after":      {reason: "it configures the command's probes"},
+	"pass-after":      {reason: "it configures the command's probes"},
+	"drain-wait":      {reason: "the program decides when it stops serving"},
+	"stop-timeout":    {reason: "a library has no child process to kill"},
+}
+
+var workFlags = map[string]counterpart{
+	"ttl":         {rule: "idle and cut off"},
+	"timeout":     {reason: "a handler limits its own calls"},
+	"finish-wait": {reason: "close interrupts the running jobs"},
+	"concurrency": {reason: "each call of work adds a worker"},
+	"drain":       {reason: "it ends a process for scripts; a program can read the length of the queue, and close its client"},
+}
+
+var enqueueFlags = map[string]counterpart{
+	"delay":      {reason: "the libraries pass it to the route unchanged"},
+	"attempts":   {rule: "many jobs"},
+	"id":         {rule: "many jobs"},
+	"lines":      {rule: "many jobs"},
+	"max-length": {reason: "the Go client lacks it too; call can send the parameter max_length"},
+}
+
+// TestFlags_HaveARuleOrAReason keeps the libraries from falling behind the commands, which are their specification.
+func TestFlags_HaveARuleOrAReason(t *testing.T) {
+	isRule := func(name string) bool {
+		return slices.ContainsFunc(rules, func(r rule) bool { return r.name == name }) ||
+			slices.ContainsFunc(scripts, func(s script) bool { return s.name == name })
+	}
+	root := clientcmd.New("kvorum")
+	for name, table := range map[string]map[string]counterpart{
+		"lock": lockFlags, "elect": electFlags, "register": registerFlags, "work": workFlags, "enqueue": enqueueFlags,
+	} {
+		command, _, err := root.Find([]string{name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		unknown := maps.Clone(table)
+		command.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			switch c := table[f.Name]; {
+			case (c.rule == "") == (c.reason == ""):
+				t.Errorf("%s --%s needs either a rule, or a reason why the libraries lack it", name, f.Name)
+			case c.rule != "" && !isRule(c.rule):
+				t.Errorf("%s --%s names the rule %q, which does not exist", name, f.Name, c.rule)
+			}
+			delete(unknown, f.Name)
+		})
+		for flag := range unknown {
+			t.Errorf("%s has no flag --%s", name, flag)
+		}
+	}
+}
