@@ -25,6 +25,13 @@ export interface Entry<T = string> {
   readonly revision: number;
 }
 
+/** The values of a folder, by their keys without the prefix. */
+export interface Folder {
+  keys: Record<string, string>;
+  /** Those whose name or value is not UTF-8. */
+  binary: Record<string, Buffer>;
+}
+
 /** Receives the failures of background work. */
 export interface Logger {
   /** Receives outages, and the failures of callbacks with their stack traces. */
@@ -166,6 +173,18 @@ export class Client implements AsyncDisposable {
   entry(key: string, options?: Abortable & { binary?: false }): Promise<Entry | undefined>;
   /** Returns the bytes of a key with its revision, or `undefined` if it does not exist. */
   entry(key: string, options: Abortable & { binary: true }): Promise<Entry<Buffer> | undefined>;
+
+  /** Returns the keys below a prefix, which ends with a slash, at one revision. */
+  getFolder(prefix: string, options?: Abortable): Promise<Folder>;
+
+  /**
+   * Passes a folder to `apply`, now and after its changes, until {@link close}. It needs only the permission to read the folder.
+   *
+   * It resolves or rejects with the first call of `apply`. During an outage it waits for that, unless the signal aborts. Later calls
+   * are repeated every 5 s while they fail. Several changes may arrive in one call. Unlike {@link follow}, it has no cache, and
+   * receives a release only after its rollout.
+   */
+  subscribe(prefix: string, apply: Apply, options?: Abortable): Promise<void>;
 
   /** Writes a key, and returns the revision. */
   put(key: string, value: Data, options?: PutOptions): Promise<number>;

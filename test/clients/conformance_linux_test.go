@@ -20,7 +20,11 @@ func TestConformance(t *testing.T) {
 		t.Run("faults", func(t *testing.T) { testFaults(t, installed.languages()) })
 		t.Run("rules", func(t *testing.T) { testRules(t, withGo(t, installed.languages())) })
 	})
-	running.Go(func() { t.Run("scripted server", func(t *testing.T) { testScripts(t, installed.languages()) }) })
+	running.Go(func() {
+		t.Run("scripted server", func(t *testing.T) { testScripts(t, installed.languages()) })
+		t.Run("readers", func(t *testing.T) { testReaders(t, withGo(t, installed.languages())) })
+		t.Run("subscribers", func(t *testing.T) { testSubscribersThroughFaults(t, withGo(t, installed.languages())) })
+	})
 	t.Run("planned work and outages", func(t *testing.T) { testPlannedWork(t, installed.languages()) })
 	t.Run("probes", func(t *testing.T) { testProbes(t, installed.languages()) })
 	t.Run("JSON", func(t *testing.T) { testJSON(t, installed) })

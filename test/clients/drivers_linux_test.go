@@ -24,6 +24,8 @@ import (
 // prints "#SERIAL KIND TEXT" for each. KIND is ok, or classifies the error: invalid, rejected, busy, conflict, lost, closed or other.
 //
 //	follow FOLDER MACHINE APPLY HEALTH TAG...  prints "applied FOLDER VALUE" for the key "value"
+//	folder FOLDER                              returns the sorted words KEY=VALUE, with binary values in hexadecimal
+//	subscribe FOLDER APPLY                     prints "received FOLDER VALUE", or "none"; apply fails once for the value "once"
 //	register SERVICE ID ADDRESS TAG...         register-string passes one string instead of a list
 //	resolve SERVICE
 //	work QUEUE TTL STYLE                       prints "ran QUEUE JOB NUMBER ATTEMPT"; the job "fail" throws, and "hold" never ends

@@ -4,6 +4,7 @@ package clients
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -84,6 +86,10 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 	switch verb {
 	case "follow":
 		return nil, d.follow(ctx, args[0], args[1], args[4:])
+	case "folder":
+		return d.readFolder(ctx, args[0])
+	case "subscribe":
+		return nil, d.subscribe(ctx, args[0])
 	case "register":
 		_, err := d.Register(ctx, args[0], client.Instance{ID: args[1], Addr: args[2], Tags: args[3:]}, nil)
 		return nil, err
@@ -153,6 +159,36 @@ func (d *goDriver) follow(ctx context.Context, folder, machine string, tags []st
 			return nil
 		},
 	})
+	return err
+}
+
+func (d *goDriver) readFolder(ctx context.Context, folder string) (string, error) {
+	r, err := d.Get(ctx, folder, clientv3.WithPrefix())
+	if err != nil {
+		return "", err
+	}
+	var words []string
+	for _, pair := range r.Kvs {
+		format := "%s=%s"
+		if !utf8.Valid(pair.Value) {
+			format = "%s=%#x"
+		}
+		words = append(words, fmt.Sprintf(format, pair.Key[len(folder):], pair.Value))
+	}
+	return strings.Join(words, " "), nil
+}
+
+func (d *goDriver) subscribe(ctx context.Context, folder string) error {
+	hasFailed := false
+	apply := func(keys map[string]string) error {
+		if value := keys["value"]; value == "rejected" || (value == "once" && !hasFailed) {
+			hasFailed = true
+			return errors.New("the value is rejected")
+		}
+		fmt.Println("received", folder, cmp.Or(keys["value"], "none"))
+		return nil
+	}
+	_, err := client.Follow(ctx, d.Client, folder, &client.FollowOptions[map[string]string]{Apply: apply})
 	return err
 }
 

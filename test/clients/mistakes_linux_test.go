@@ -51,6 +51,7 @@ func checkCallbackStyles(d driver) {
 			continue
 		}
 		checks := map[string]func(driver, string, outcome){"handler": checkHandler, "apply": checkApply, "health": checkHealth}
+		checks["subscriber"] = checkSubscriberStyle
 		if d.name == "node" || d.name == "java" { // the others hold a lock without a callback
 			checks["action"] = checkAction
 		}
@@ -147,7 +148,7 @@ func checkInvalidArguments(d driver) {
 		"register orders web1 0.0.0.0:8000", "register orders web1 10.0.0.7", "register orders web1 http://" + addr,
 		"register orders web1 " + addr + " ",
 		"work mail/out 10 plain", "work  10 plain", "work mail 0.01 plain", "work mail -10 plain", "work mail 600000 plain",
-		"lock report 0.01  plain",
+		"lock report 0.01  plain", "subscribe /shop plain",
 		"follow /shop web1 plain plain", "follow / web1 plain plain", "follow /shop/ web1 plain plain Canary",
 	} {
 		offline.want("invalid", strings.Split(command, " ")...)

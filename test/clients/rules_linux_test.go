@@ -35,6 +35,9 @@ var rules = []rule{
 	{name: "a string for a list", check: checkStringForList, except: "java go"},         // it does not compile
 	{name: "a missing revision", check: checkMissingRevision, except: "python java go"}, // only JavaScript has undefined
 	{name: "a refused folder", check: checkRefusedFolder},
+	{name: "reading a folder", check: checkFolderRead, lastRelease: true},
+	{name: "a subscription", check: checkSubscription, lastRelease: true},
+	{name: "a failed delivery", check: checkFailedDelivery},
 	{name: "the wait for a lock", check: checkLockWait, lastRelease: true},
 	{name: "a check after the release", check: checkReleased, lastRelease: true},
 	{name: "a block that outlives its lock", check: checkOutlivedLock, lastRelease: true},

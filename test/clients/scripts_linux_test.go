@@ -43,6 +43,8 @@ var scripts = []script{
 	{"a stop during a batch", scripted.checkUncertainBatch},
 	{"an unhealthy candidate in an outage", scripted.checkRevert},
 	{"a start with a cache", scripted.checkStarts},
+	{"a subscriber of a lost store", scripted.checkLostFolder},
+	{"a stop of a subscriber", scripted.checkSubscriberClose},
 }
 
 // scripted is a driver and its server. The scripts of a language share both, and run at the same time.

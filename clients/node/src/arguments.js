@@ -17,6 +17,8 @@ const SIGNATURES = {
   call: { parameters: ['method', 'path', 'query'], options: ['body', 'retryFor', 'signal'] },
   get: { parameters: ['key'], options: ['binary', 'signal'] },
   entry: { parameters: ['key'], options: ['binary', 'signal'] },
+  getFolder: { parameters: ['prefix'], options: ['signal'] },
+  subscribe: { parameters: ['prefix', 'apply'], options: ['signal'] },
   put: { parameters: ['key', 'value'], options: ['ttl', 'fence', 'ifRevision', 'signal'] },
   delete: { parameters: ['key'], options: ['ifRevision', 'signal'] },
   enqueue: { parameters: ['queue', 'job'], options: ['delay', 'attempts', 'id', 'signal'] },

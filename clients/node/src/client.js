@@ -6,10 +6,12 @@ const { enqueueAll } = require('./batch.js');
 const { crypto } = require('./builtins.js');
 const { awaited } = require('./callback.js');
 const { ConflictError, RejectedError } = require('./errors.js');
+const { folderOf } = require('./folder.js');
 const { Follower } = require('./follower.js');
 const { withLock } = require('./lock.js');
 const { Participant } = require('./process.js');
 const { Resolver } = require('./resolver.js');
+const { Subscriber } = require('./subscriber.js');
 const { Tasks } = require('./tasks.js');
 const { BRIEF_RETRY, RETRY, TTL } = require('./timing.js');
 const { Transport, checkData, pathOf, textOf } = require('./transport.js');
@@ -71,6 +73,20 @@ class Client {
       if (error instanceof RejectedError && error.status === 404 && error.details.error) return undefined;
       throw error;
     }
+  }
+
+  /** @type {api.Client['getFolder']} */
+  async getFolder(prefix, { signal } = {}) {
+    checkCall('getFolder', arguments);
+    checkFolder(prefix);
+    return folderOf(JSON.parse((await this.#transport.send('GET', 'folder', { prefix }, { signal })).text));
+  }
+
+  /** @type {api.Client['subscribe']} */
+  async subscribe(prefix, apply, { signal } = {}) {
+    checkCall('subscribe', arguments);
+    checkFolder(prefix);
+    await new Subscriber(this.#transport, this.#tasks, prefix, awaited('apply', apply)).start(signal);
   }
 
   /** @type {api.Client['put']} */

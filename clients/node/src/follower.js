@@ -7,6 +7,7 @@
 const { crypto, util } = require('./builtins.js');
 const { Cache } = require('./cache.js');
 const { RejectedError, UnfinishedError, Unhealthy, describe, failureOf } = require('./errors.js');
+const { folderOf } = require('./folder.js');
 const { Participant } = require('./process.js');
 const { BRIEF_RETRY, CACHE_DELAY, WAIT } = require('./timing.js');
 
@@ -245,14 +246,10 @@ class Follower {
     );
   }
 
-  /**
-   * Gives the application a copy of the keys, which it may change.
-   * @param {Content} content
-   */
-  #use({ keys, keys_base64: encoded = {} }) {
-    const decode = (/** @type {string | null} */ text) => Buffer.from(text ?? '', 'base64');
-    const binary = Object.entries(encoded).map(([name, value]) => [decode(name).toString(), decode(value)]);
-    return this.#apply({ ...keys }, Object.fromEntries(binary));
+  /** @param {Content} content */
+  #use(content) {
+    const { keys, binary } = folderOf(content);
+    return this.#apply(keys, binary);
   }
 
   /**

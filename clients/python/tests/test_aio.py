@@ -82,6 +82,19 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(values, ["new"])
         await eventually(lambda: values[-1] == "new")
 
+    async def test_a_subscriber_runs_on_the_loop(self):
+        prefix, received = new_folder("old"), asyncio.Queue()
+
+        async def apply(keys):
+            await asyncio.sleep(0.1)
+            received.put_nowait((keys["value"], asyncio.get_running_loop()))
+
+        await soon(self.client.subscribe(prefix, apply))
+        self.assertEqual(received.get_nowait(), ("old", asyncio.get_running_loop()))
+        await self.client.put(prefix + "value", "new")
+        self.assertEqual(await soon(received.get()), ("new", asyncio.get_running_loop()))
+        self.assertEqual(await self.client.get_folder(prefix), {"value": "new"})
+
     async def test_callbacks_run_on_the_loop_and_are_awaited(self):
         prefix, loops, config = new_folder("good"), set(), {}
 

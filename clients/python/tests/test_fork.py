@@ -77,6 +77,21 @@ class Fork(unittest.TestCase):
         self.expect("")
         self.assertEqual((self.instances(), statuses(self.prefix)), (1, []))
 
+    def test_a_child_keeps_a_subscription(self):
+        self.run_program("""
+            client.subscribe(prefix, config.update)
+            if os.fork():
+                os.wait()
+            else:
+                say("forked")
+                until(lambda: config["value"] == "new")
+                say("current")
+        """)
+        self.expect("forked")
+        store.put(self.prefix + "value", "new")
+        self.assertEqual(self.program.wait(PATIENCE), 0)
+        self.expect("current")
+
     def test_a_change_is_not_confirmed_before_a_new_child_has_it(self):
         self.run_program("""
             parent = os.getpid()

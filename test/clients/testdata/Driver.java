@@ -15,6 +15,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -23,6 +24,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** The driver of ../drivers_linux_test.go: java Driver URL USER */
 final class Driver {
@@ -67,6 +69,10 @@ final class Driver {
     private static Object run(String verb, List<String> args) throws Exception {
         switch (verb) {
             case "follow" -> new Configuration(args.get(0)).follow(args.get(1), args.get(2), args.get(3), args.subList(4, args.size()));
+            case "folder" -> {
+                return readFolder(args.get(0));
+            }
+            case "subscribe" -> subscribe(args.get(0), args.get(1));
             case "register" -> client.register(args.get(0), args.get(1), args.get(2), args.subList(3, args.size()));
             case "resolve" -> client.resolve(args.get(0));
             case "work" -> work(args.get(0), duration(args.get(1)), args.get(2));
@@ -161,6 +167,32 @@ final class Driver {
         private boolean isHealthy() {
             return !isMeant(inUse, "sick");
         }
+    }
+
+    private static String readFolder(String folder) throws Exception {
+        var keys = client.getFolder(folder);
+        keys.binary().forEach((name, value) -> keys.put(name, "0x" + HexFormat.of().formatHex(value)));
+        return String.join(" ", keys.entrySet().stream().map(String::valueOf).sorted().toList());
+    }
+
+    private static void subscribe(String folder, String style) throws Exception {
+        var hasFailed = new AtomicBoolean();
+        switch (style) { // each style has a call of its own, so that the compiler selects the overload
+            case "plain" -> client.subscribe(folder, keys -> {
+                receive(folder, keys, hasFailed);
+            });
+            case "future" -> client.subscribe(folder, keys -> late(() -> receive(folder, keys, hasFailed)));
+            default -> client.subscribe(folder, null);
+        }
+    }
+
+    private static Void receive(String folder, Folder keys, AtomicBoolean hasFailed) {
+        var value = keys.getOrDefault("value", "none");
+        if (value.equals("rejected") || (value.equals("once") && !hasFailed.getAndSet(true))) {
+            throw new IllegalStateException("the value is rejected");
+        }
+        say("received " + folder + " " + value);
+        return null;
     }
 
     private static void work(String queue, Duration ttl, String style) {

@@ -66,6 +66,23 @@ const commands = {
     const health = styled(healthStyle, () => (inUse === 'zero' ? 0 : !isMeant(inUse, 'sick')));
     return client.follow(folder, machine, folder.replaceAll('/', '_').slice(0, 251), apply, health, { tags });
   },
+  async folder(folder) {
+    const { keys, binary } = await client.getFolder(folder);
+    const encoded = Object.entries(binary).map(([name, value]) => [name, `0x${value.toString('hex')}`]);
+    const words = [...Object.entries(keys), ...encoded].map(pair => pair.join('='));
+    return words.sort().join(' ');
+  },
+  subscribe(folder, style) {
+    let hasFailed = false;
+    const apply = styled(style, ({ value = 'none' }) => {
+      if (value === 'rejected' || (value === 'once' && !hasFailed)) {
+        hasFailed = true;
+        throw new Error('the value is rejected');
+      }
+      console.log(`received ${folder} ${value}`);
+    });
+    return client.subscribe(folder, apply);
+  },
   register: (service, instance, addr, ...tags) => client.register(service, instance, addr, { tags }),
   'register-string': (service, instance, addr, /** @type {any} */ tags) => client.register(service, instance, addr, { tags }),
   resolve: service => client.resolve(service),

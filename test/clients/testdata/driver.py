@@ -77,6 +77,26 @@ def follow(folder: str, machine: str, apply_style: str, health_style: str, *tags
     client.follow(folder, machine, folder.replace("/", "_")[:251], styled(apply_style, apply), health, tags=tags)
 
 
+def read_folder(folder: str) -> str:
+    keys = client.get_folder(folder)
+    values = {**keys, **{name: "0x" + value.hex() for name, value in keys.binary.items()}}
+    return " ".join(sorted(f"{name}={value}" for name, value in values.items()))
+
+
+def subscribe(folder: str, style: str) -> None:
+    has_failed = False
+
+    def apply(keys: dict[str, str]) -> None:
+        nonlocal has_failed
+        value = keys.get("value", "none")
+        if value == "rejected" or (value == "once" and not has_failed):
+            has_failed = True
+            raise RuntimeError("the value is rejected")
+        say(f"received {folder} {value}")
+
+    client.subscribe(folder, styled(style, apply))
+
+
 def work(queue: str, ttl: str, style: str) -> None:
     def handle(job: bytes, check: Any) -> None:
         checks[queue] = check
@@ -120,6 +140,8 @@ def many(queue: str, count: str, attempts: str) -> str:
 
 COMMANDS: dict[str, Callable[..., object]] = {
     "follow": follow,
+    "folder": read_folder,
+    "subscribe": subscribe,
     "register": lambda service, instance, addr, *tags: client.register(service, instance, addr, tags=tags),
     "register-string": lambda service, instance, addr, tag: client.register(service, instance, addr, tags=tag),
     "resolve": client.resolve,

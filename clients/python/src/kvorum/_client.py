@@ -12,12 +12,13 @@ from typing import Any, overload
 from . import _checks, _keys
 from ._batch import Enqueued, Job, enqueue_all
 from ._callbacks import blocking
-from ._folder import Folder
+from ._folder import Folder, folder_of
 from ._follower import Follower
 from ._keys import Entry
 from ._lock import Holding, Lock, hold_lock
 from ._registration import Registration
 from ._resolver import Resolver
+from ._subscriber import Subscriber
 from ._tasks import Tasks
 from ._timing import RETRY, TTL
 from ._transport import Response, Transport, bytes_of, path_of
@@ -33,7 +34,7 @@ class Client:
     A callback is done when it returns, or when the concurrent.futures.Future that it returns is done. One that is asynchronous or
     a generator is refused with TypeError; use kvorum.aio.Client for coroutines.
 
-    A forked child can use its parent's client. follow, register and resolve continue there, but locks and workers do not.
+    A forked child can use its parent's client. Its background work continues there, except for locks and workers.
 
     Args:
         url: The address of a local proxy, which fails over between the members.
@@ -74,6 +75,27 @@ class Client:
     def entry(self, key: str | bytes) -> Entry | None:
         """Return the value of a key with its revision, or None if it does not exist."""
         return _keys.read(self._transport, key)
+
+    def get_folder(self, prefix: str) -> Folder:
+        """Return the keys below a prefix, which ends with a slash, at one revision."""
+        _checks.check_folder(prefix)
+        return folder_of(json.loads(self._transport.send("GET", "folder", {"prefix": prefix}).body))
+
+    def subscribe(self, prefix: str, apply: Callable[[Folder], object]) -> None:
+        """Pass a folder to apply, now and after its changes, until close(). It needs only the permission to read the folder.
+
+        The first call of apply runs on this thread, and its exception is raised here. During an outage, subscribe waits for it.
+        Later calls run on a background thread, and are repeated every 5 s while they raise an exception. Several changes may
+        arrive in one call. Unlike follow, it has no cache, and receives a release only after its rollout.
+        """
+        subscriber = self._subscriber(prefix, apply)
+        subscriber.read()
+        subscriber.deliver()
+        subscriber.start()
+
+    def _subscriber(self, prefix: str, apply: Callable[[Folder], object]) -> Subscriber:
+        _checks.check_folder(prefix)
+        return Subscriber(self._transport, self._tasks, prefix, blocking("apply", apply))
 
     def put(
         self,

@@ -3,6 +3,7 @@ import os
 import tempfile
 from base64 import b64decode
 from dataclasses import dataclass
+from typing import Any
 
 
 class Folder(dict[str, str]):
@@ -13,6 +14,16 @@ class Folder(dict[str, str]):
     """
 
     binary: dict[str, bytes]
+
+
+def folder_of(fields: dict[str, Any]) -> Folder:
+    """Return a new copy of the keys in a response, which the application may change."""
+    folder = Folder(fields["keys"])
+    folder.binary = {
+        b64decode(name).decode(errors="surrogateescape"): b64decode(value or "")
+        for name, value in fields.get("keys_base64", {}).items()
+    }
+    return folder
 
 
 @dataclass(frozen=True)
@@ -61,11 +72,4 @@ class Content:
         return ours == theirs and ours.binary == theirs.binary
 
     def folder(self) -> Folder:
-        """Return a new copy of the keys, which the application may change."""
-        fields = json.loads(self.raw)
-        folder = Folder(fields["keys"])
-        folder.binary = {
-            b64decode(name).decode(errors="surrogateescape"): b64decode(value or "")
-            for name, value in fields.get("keys_base64", {}).items()
-        }
-        return folder
+        return folder_of(json.loads(self.raw))

@@ -66,6 +66,17 @@ class Client:
         """Return the value of a key with its revision, or None if it does not exist."""
         return await self._request(partial(self._client.entry, key))
 
+    async def get_folder(self, prefix: str) -> Folder:
+        """Return the keys below a prefix, which ends with a slash, at one revision."""
+        return await self._request(partial(self._client.get_folder, prefix))
+
+    async def subscribe(self, prefix: str, apply: Callable[[Folder], object]) -> None:
+        """Pass a folder to apply, now and after its changes, until close()."""
+        subscriber = self._client._subscriber(prefix, _OnLoop(self._tasks, "apply", apply))
+        await self._request(subscriber.read)
+        await _on_thread(subscriber.deliver)
+        subscriber.start(resumes=False)
+
     async def put(
         self,
         key: str | bytes,

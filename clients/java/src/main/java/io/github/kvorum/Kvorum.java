@@ -30,7 +30,7 @@ import javax.net.ssl.SSLContext;
  * {@code io.github.kvorum}. It repeats a request that the server rejects, and logs an error. Invalid arguments of {@code follow},
  * {@code register}, {@code lock} and {@code work} are an {@link IllegalArgumentException} of the call.
  *
- * <p>If a lambda that is passed to {@code follow}, {@code lock} or {@code work} returns a future, the client awaits it. A lambda
+ * <p>If a lambda that is passed to a method of the client returns a future, the client awaits it. A lambda
  * that only calls a void method therefore needs braces. A variable of a type without a result, such as {@link Work}, cannot return
  * a future, so declare it as {@link Work.Returning}, for example.
  */
@@ -142,6 +142,48 @@ public final class Kvorum implements AutoCloseable {
             if (e.status == 404 && !e.details.isEmpty()) return Optional.empty(); // without details, the server has no such route
             throw e;
         }
+    }
+
+    /**
+     * Reads a folder at one revision.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @return its keys
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public Folder getFolder(String prefix) throws Failure, InterruptedException {
+        Arguments.checkFolder(prefix);
+        return new Folder(transport.sendForJson(new Request("GET", "folder").with("prefix", prefix)));
+    }
+
+    /**
+     * Passes a folder to a callback, now and after its changes, until {@link #close}. It needs only the permission to read the folder.
+     *
+     * <p>The first call runs on this thread, which waits for it during an outage. Later calls run on a background thread, and are repeated
+     * every 5 s while they fail. Several changes may arrive in one call. Unlike {@code follow}, it has no cache, and receives a release
+     * only after its rollout.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param apply receives the keys
+     * @throws RejectedException if the server rejects the first read
+     * @throws InterruptedException if the thread is interrupted
+     * @throws ClosedException if the client is closed
+     * @throws Exception if the first call of apply throws it
+     */
+    public void subscribe(String prefix, Apply apply) throws Exception {
+        new Subscriber(transport, tasks, prefix, apply).start();
+    }
+
+    /**
+     * Subscribes as {@link #subscribe(String, Apply)} does, and awaits a future that the callback returns.
+     *
+     * @param prefix the folder, which ends with a slash
+     * @param apply receives the keys
+     * @throws Exception as for {@link #subscribe(String, Apply)}, or if the first future fails with it
+     */
+    public void subscribe(String prefix, Apply.Returning apply) throws Exception {
+        subscribe(prefix, (Apply) apply);
     }
 
     /**
