@@ -32,14 +32,20 @@ var (
 type LockOptions struct {
 	TTL    time.Duration // time after which a holder that cannot reach the cluster is replaced; default 10 s
 	NoWait bool          // fail with ErrLocked instead of waiting
+
+	// MinHold is the least time for which the lock is held: an earlier Unlock waits for it, unless the client is closed. With NoWait,
+	// it makes a job that several machines start within that time run once.
+	MinHold time.Duration
 }
 
 // Lock is a held lock, or the leadership of an election. It excludes the command-line client, the HTTP API and etcd's
 // package concurrency too.
 type Lock struct {
+	client  *Client
 	held    *lock.Held
 	ctx     context.Context
 	release func()
+	minEnd  time.Time // the end of LockOptions.MinHold
 }
 
 // Lock waits for a lock, and renews it until Unlock. Clients get it in the order of their requests. ctx limits only the
@@ -55,13 +61,14 @@ func (c *Client) Campaign(ctx context.Context, name, value string, o *LockOption
 		return nil, err
 	}
 	defer end()
-	held, err := c.hold(ctx, name, value, cmp.Or(o, new(LockOptions)))
+	o = cmp.Or(o, new(LockOptions))
+	held, err := c.hold(ctx, name, value, o)
 	if err != nil {
 		return nil, failed(ctx, "lock", name, err)
 	}
 	holding, cancel := whileHeld(c.open, held.Tenure)
 	detach := context.AfterFunc(c.conn.Ctx(), held.Close)
-	return &Lock{held: held, ctx: holding, release: func() { detach(); cancel() }}, nil
+	return &Lock{client: c, held: held, ctx: holding, release: func() { detach(); cancel() }, minEnd: time.Now().Add(o.MinHold)}, nil
 }
 
 func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (*lock.Held, error) {
@@ -71,6 +78,8 @@ func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (
 		return nil, errors.New("the name must not be empty")
 	case r.TTL < time.Second:
 		return nil, errors.New("TTL must be at least one second")
+	case o.MinHold < 0:
+		return nil, errors.New("MinHold must not be negative")
 	case o.NoWait:
 		r.Wait = 0
 	}
@@ -110,9 +119,15 @@ func (l *Lock) Fence() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(l.held.Key), "=", l.held.Token)
 }
 
-// Unlock releases the lock. Call it also after a loss: it then returns [ErrLost], because another holder may have run at the same
-// time. After any other error, the lock expires instead.
+// Unlock releases the lock once LockOptions.MinHold has passed. Call it also after a loss: it then returns [ErrLost], because another
+// holder may have run at the same time. After any other error, the lock expires instead.
 func (l *Lock) Unlock() error {
+	if rest := time.Until(l.minEnd); rest > 0 {
+		if _, end, err := l.client.begin(context.Background()); err == nil {
+			defer end() // Close ends the pause, and waits for the release
+			pause.For(l.ctx, rest)
+		}
+	}
 	if l.held.Err() != nil {
 		<-l.ctx.Done() // it ends on another goroutine, which may not have run since a pause of the process
 	}

@@ -114,6 +114,11 @@ export interface LockOptions extends Abortable {
   ttl?: number;
   /** The seconds after which the call rejects with a {@link BusyError}. It may be 0. Default: unlimited. */
   wait?: number;
+  /**
+   * The least seconds for which the lock is held. After a shorter action, the call waits for them, even if that has failed. The
+   * signal and `close` free the lock early. Default: 0.
+   */
+  minHold?: number;
 }
 
 export interface WorkOptions {
@@ -239,6 +244,15 @@ export class Client implements AsyncDisposable {
    * call waits for the outer one.
    */
   lock<T>(name: string, action: (fence: string, check: Check) => T | Promise<T>, options?: LockOptions): Promise<T>;
+
+  /**
+   * Waits for the leadership of an election, and resigns after `action`. It is a {@link lock} with a value that {@link leader} returns
+   * to others, such as an address. It also waits for a cluster that is unavailable from the start.
+   */
+  campaign<T>(name: string, value: string, action: (fence: string, check: Check) => T | Promise<T>, options?: LockOptions): Promise<T>;
+
+  /** Returns the value of the leader of an election, or `undefined` if it has none. */
+  leader(name: string, options?: Abortable): Promise<string | undefined>;
 
   /**
    * Passes one job at a time to `handle` until {@link close}. The job is acknowledged when `handle` resolves. After an

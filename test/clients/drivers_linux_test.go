@@ -30,6 +30,9 @@ import (
 //	resolve SERVICE
 //	work QUEUE TTL STYLE                       prints "ran QUEUE JOB NUMBER ATTEMPT"; the job "fail" throws, and "hold" never ends
 //	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and runs until finish
+//	campaign NAME TTL WAIT VALUE               is like a lock with the style "hold"
+//	leader NAME                                returns its value, or "none"
+//	once NAME MINHOLD JOB                      tries a lock once, and prints "ran NAME"; the job "fail" throws
 //	finish NAME                                ends the block of a lock with the style "hold"
 //	check NAME                                 calls the check of a lock, or of a queue's last job
 //	entry KEY, put KEY VALUE REVISION [FENCE], delete KEY REVISION

@@ -3,7 +3,6 @@
 package clients
 
 import (
-	"maps"
 	"slices"
 	"testing"
 
@@ -21,7 +20,7 @@ type counterpart struct {
 var lockFlags = map[string]counterpart{
 	"ttl":          {rule: "idle and cut off"},
 	"wait":         {rule: "the wait for a lock"},
-	"min-hold":     {reason: "a block can sleep until the time has passed"},
+	"min-hold":     {rule: "a minimum hold"},
 	"limit":        {reason: "the Go client has no semaphores either; the route takes the parameter limit"},
 	"owner":        {reason: "a library describes its holder by program, host and PID"},
 	"keep-running": {reason: "a library cannot stop a block, which continues unless it calls its check"},
@@ -29,9 +28,9 @@ var lockFlags = map[string]counterpart{
 }
 
 var electFlags = map[string]counterpart{
-	"ttl":          {reason: "the libraries have no elections"},
-	"wait":         {reason: "the libraries have no elections"},
-	"listen":       {reason: "the libraries have no elections"},
+	"ttl":          {rule: "an election"},
+	"wait":         {rule: "an election"},
+	"listen":       {reason: "the Go client lacks it too; a program calls leader when it needs the value"},
 	"owner":        lockFlags["owner"],
 	"keep-running": lockFlags["keep-running"],
 	"finish-wait":  lockFlags["finish-wait"],
@@ -79,10 +78,6 @@ var enqueueFlags = map[string]counterpart{
 
 // TestFlags_HaveARuleOrAReason keeps the libraries from falling behind the commands, which are their specification.
 func TestFlags_HaveARuleOrAReason(t *testing.T) {
-	isRule := func(name string) bool {
-		return slices.ContainsFunc(rules, func(r rule) bool { return r.name == name }) ||
-			slices.ContainsFunc(scripts, func(s script) bool { return s.name == name })
-	}
 	root := clientcmd.New("kvorum")
 	for name, table := range map[string]map[string]counterpart{
 		"lock": lockFlags, "elect": electFlags, "register": registerFlags, "work": workFlags, "enqueue": enqueueFlags,
@@ -91,18 +86,29 @@ func TestFlags_HaveARuleOrAReason(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		unknown := maps.Clone(table)
-		command.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			switch c := table[f.Name]; {
-			case (c.rule == "") == (c.reason == ""):
-				t.Errorf("%s --%s needs either a rule, or a reason why the libraries lack it", name, f.Name)
-			case c.rule != "" && !isRule(c.rule):
-				t.Errorf("%s --%s names the rule %q, which does not exist", name, f.Name, c.rule)
-			}
-			delete(unknown, f.Name)
-		})
-		for flag := range unknown {
-			t.Errorf("%s has no flag --%s", name, flag)
+		var flags []string
+		command.LocalFlags().VisitAll(func(f *pflag.Flag) { flags = append(flags, f.Name) })
+		checkCounterparts(t, name+" --", flags, table)
+	}
+}
+
+// checkCounterparts requires that a table has exactly these names. In messages, each name follows the prefix.
+func checkCounterparts(t *testing.T, prefix string, names []string, table map[string]counterpart) {
+	isRule := func(name string) bool {
+		return slices.ContainsFunc(rules, func(r rule) bool { return r.name == name }) ||
+			slices.ContainsFunc(scripts, func(s script) bool { return s.name == name })
+	}
+	for _, name := range names {
+		switch c := table[name]; {
+		case (c.rule == "") == (c.reason == ""):
+			t.Errorf("%s%s needs either a rule, or a reason why the libraries lack it", prefix, name)
+		case c.rule != "" && !isRule(c.rule):
+			t.Errorf("%s%s names the rule %q, which does not exist", prefix, name, c.rule)
+		}
+	}
+	for name := range table {
+		if !slices.Contains(names, name) {
+			t.Errorf("%s%s does not exist", prefix, name)
 		}
 	}
 }

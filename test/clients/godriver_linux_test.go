@@ -98,7 +98,17 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 	case "work":
 		return nil, d.work(ctx, args[0], seconds(args[1]))
 	case "lock":
-		return nil, d.lock(ctx, args[0], seconds(args[1]), args[2], args[3])
+		return nil, d.lock(ctx, args[0], "", seconds(args[1]), args[2], args[3])
+	case "campaign":
+		return nil, d.lock(ctx, args[0], args[3], seconds(args[1]), args[2], "hold")
+	case "leader":
+		value, err := d.Leader(ctx, args[0])
+		if errors.Is(err, client.ErrNoLeader) {
+			return "none", nil
+		}
+		return value, err
+	case "once":
+		return nil, d.once(ctx, args[0], seconds(args[1]), args[2])
 	case "finish":
 		finished, _ := d.finished.Load(args[0])
 		close(finished.(chan struct{}))
@@ -208,13 +218,13 @@ func (d *goDriver) work(ctx context.Context, queue string, ttl time.Duration) er
 	return d.Work(ctx, queue, handle, &client.WorkOptions{TTL: ttl})
 }
 
-func (d *goDriver) lock(ctx context.Context, name string, ttl time.Duration, wait, style string) error {
+func (d *goDriver) lock(ctx context.Context, name, value string, ttl time.Duration, wait, style string) error {
 	if limit := seconds(wait); limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	l, err := d.Lock(ctx, name, &client.LockOptions{TTL: ttl, NoWait: wait == "0"})
+	l, err := d.Campaign(ctx, name, value, &client.LockOptions{TTL: ttl, NoWait: wait == "0"})
 	if err != nil {
 		return err
 	}
@@ -227,6 +237,18 @@ func (d *goDriver) lock(ctx context.Context, name string, ttl time.Duration, wai
 		return l.Unlock()
 	}
 	_, err = d.Txn(l.Context()).If(l.Fence()).Then(clientv3.OpPut("/"+name, "fenced")).Commit()
+	return errors.Join(err, l.Unlock())
+}
+
+func (d *goDriver) once(ctx context.Context, name string, minHold time.Duration, job string) error {
+	l, err := d.Lock(ctx, name, &client.LockOptions{NoWait: true, MinHold: minHold})
+	if err != nil {
+		return err
+	}
+	fmt.Println("ran", name)
+	if job == "fail" {
+		err = errors.New("the job fails")
+	}
 	return errors.Join(err, l.Unlock())
 }
 

@@ -4,7 +4,6 @@ package clients
 
 import (
 	"net/http"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -17,9 +16,7 @@ func (d driver) startBlock(ttl string) (finish func(kind string)) {
 	return func(kind string) {
 		d.t.Helper()
 		d.want("ok", "finish", d.id)
-		if got := result(); !strings.HasPrefix(got, kind) {
-			d.t.Errorf("the block ends with %s, want %s", got, kind)
-		}
+		d.ends(kind, result)
 	}
 }
 
@@ -57,8 +54,7 @@ func checkReleased(d driver) {
 
 func checkOutlivedLock(d driver) {
 	finish := d.startBlock("40")
-	holder := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(d.admin.Want("GET locks/"+d.id, "", 200, "").Body)[1]
-	d.admin.Want("DELETE locks/"+d.id+"/"+holder, "", 204, "")
+	d.admin.Want("DELETE locks/"+d.id+"/"+d.firstOf("holders"), "", 204, "")
 	d.awaitStop()
 	finish("lost")
 }

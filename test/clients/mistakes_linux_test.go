@@ -148,7 +148,7 @@ func checkInvalidArguments(d driver) {
 		"register orders web1 0.0.0.0:8000", "register orders web1 10.0.0.7", "register orders web1 http://" + addr,
 		"register orders web1 " + addr + " ",
 		"work mail/out 10 plain", "work  10 plain", "work mail 0.01 plain", "work mail -10 plain", "work mail 600000 plain",
-		"lock report 0.01  plain", "subscribe /shop plain",
+		"lock report 0.01  plain", "lock  10  plain", "once report -1 good", "campaign report 0.01  db1", "subscribe /shop plain",
 		"follow /shop web1 plain plain", "follow / web1 plain plain", "follow /shop/ web1 plain plain Canary",
 	} {
 		offline.want("invalid", strings.Split(command, " ")...)

@@ -166,6 +166,7 @@ func checkSignatures(d driver) {
 	}
 	for method, count := range map[string]int{
 		"call": 3, "get": 1, "entry": 1, "put": 2, "delete": 1, "enqueue": 2, "follow": 5, "register": 3, "resolve": 1, "lock": 2, "work": 2,
+		"getFolder": 1, "subscribe": 2, "campaign": 3, "leader": 1,
 	} {
 		required := strings.Repeat(fmt.Sprintf("%q,", d.id), count)
 		refuses("if_revision", method, required+`{"if_revision":0}`)

@@ -108,4 +108,10 @@ var libraryMutants = slices.Concat(
 		edit{"lock.js", `{ ...entry, wait:`, `{ ...entry, ticket: crypto.randomUUID(), wait:`},
 		edit{"Lock.java", `"ticket", ticket,`, `"ticket", UUID.randomUUID(),`},
 	),
+	inEachLibrary("a subscriber forgets the loss of its store", "a compaction of the new store erases the keys of all programs",
+		"a subscriber of a lost store",
+		edit{"_subscriber.py", `self._is_lost = 0, True`, `self._is_lost = 0, False`},
+		edit{"subscriber.js", `this.#isLost = true;`, ``},
+		edit{"Subscriber.java", `isLost = true;`, ``},
+	),
 )

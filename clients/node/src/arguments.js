@@ -26,7 +26,9 @@ const SIGNATURES = {
   follow: { parameters: ['prefix', 'machine', 'cache', 'apply', 'health'], options: ['tags'] },
   register: { parameters: ['service', 'instance', 'addr'], options: ['tags'] },
   resolve: { parameters: ['service'], options: ['signal'] },
-  lock: { parameters: ['name', 'action'], options: ['ttl', 'wait', 'signal'] },
+  lock: { parameters: ['name', 'action'], options: ['ttl', 'wait', 'minHold', 'signal'] },
+  campaign: { parameters: ['name', 'value', 'action'], options: ['ttl', 'wait', 'minHold', 'signal'] },
+  leader: { parameters: ['name'], options: ['signal'] },
   work: { parameters: ['queue', 'handle'], options: ['binary', 'ttl'] },
   close: { parameters: [] },
 };
@@ -159,6 +161,16 @@ function checkTTL(ttl) {
   if (!Number.isInteger(ttl) || ttl < 2 || ttl > 86400) throw invalid('ttl', ttl, 'use a whole number of seconds from 2 to 86400');
 }
 
+/** @param {unknown} name */
+function checkLock(name) {
+  if (String(name ?? '') === '') throw invalid('name of a lock', name, 'it must not be empty');
+}
+
+/** @param {number} seconds */
+function checkMinHold(seconds) {
+  if (!Number.isFinite(seconds) || seconds < 0) throw invalid('minHold', seconds, 'use a finite number of seconds that is not negative');
+}
+
 /** @param {number} wait */
 function checkWait(wait) {
   if (typeof wait !== 'number' || !(wait >= 0)) throw invalid('wait', wait, 'use a number of seconds that is not negative');
@@ -169,7 +181,9 @@ module.exports = {
   checkCall,
   checkFolder,
   checkLabel,
+  checkLock,
   checkMachine,
+  checkMinHold,
   checkOptions,
   checkQueue,
   checkTTL,

@@ -5,6 +5,7 @@ const { checkAddress, checkCall, checkFolder, checkLabel, checkMachine, checkQue
 const { enqueueAll } = require('./batch.js');
 const { crypto } = require('./builtins.js');
 const { awaited } = require('./callback.js');
+const { readLeader } = require('./election.js');
 const { ConflictError, RejectedError } = require('./errors.js');
 const { folderOf } = require('./folder.js');
 const { Follower } = require('./follower.js');
@@ -171,7 +172,20 @@ class Client {
   /** @type {api.Client['lock']} */
   async lock(name, action, options = {}) {
     checkCall('lock', arguments);
-    return withLock(this.#transport, this.#tasks.closing, name, awaited('the action of a lock', action), options);
+    return withLock(this.#transport, this.#tasks, { name }, awaited('the action of a lock', action), options);
+  }
+
+  /** @type {api.Client['campaign']} */
+  async campaign(name, value, action, options = {}) {
+    checkCall('campaign', arguments);
+    if (typeof value !== 'string') throw new TypeError('the value of a candidate must be a string; call campaign(name, value, action)');
+    return withLock(this.#transport, this.#tasks, { name, value }, awaited('the action of a leader', action), options);
+  }
+
+  /** @type {api.Client['leader']} */
+  async leader(name, { signal } = {}) {
+    checkCall('leader', arguments);
+    return readLeader(this.#transport, name, signal);
   }
 
   /**

@@ -190,6 +190,27 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         async with self.client.lock(self.name, wait=0):
             pass
 
+    async def test_a_minimum_hold_outlasts_a_failure_but_no_cancellation(self):
+        began = time.monotonic()
+        with self.assertRaises(KeyError):
+            async with self.client.lock(self.name, min_hold=1):
+                raise KeyError
+        self.assertGreaterEqual(time.monotonic() - began, 1)
+
+        async def lead(ran, seconds):
+            async with self.client.campaign(self.name, "me", min_hold=3600):
+                ran.set()
+                await asyncio.sleep(seconds)
+
+        for seconds in 0, 3600:  # the cancellation strikes after the block, and during it
+            ran = asyncio.Event()
+            leader = asyncio.create_task(lead(ran, seconds))
+            await soon(ran.wait())
+            self.assertEqual(await self.client.leader(self.name), "me")
+            leader.cancel()
+            await eventually(lambda: store.leader(self.name) is None)
+            self.assertTrue((await soon(asyncio.wait([leader])))[0].pop().cancelled())
+
     async def test_each_call_of_a_decorated_function_holds_the_lock(self):
         @self.client.lock(self.name)
         async def count_holders():

@@ -76,7 +76,16 @@ final class Driver {
             case "register" -> client.register(args.get(0), args.get(1), args.get(2), args.subList(3, args.size()));
             case "resolve" -> client.resolve(args.get(0));
             case "work" -> work(args.get(0), duration(args.get(1)), args.get(2));
-            case "lock" -> lock(args.get(0), duration(args.get(1)), args.get(2), args.get(3));
+            case "lock" -> lock(args.get(0), lockOptions(args.get(1), args.get(2)), args.get(3));
+            case "campaign" -> client.campaign(args.get(0), args.get(3), lockOptions(args.get(1), args.get(2)),
+                (fence, check) -> late(() -> awaitFinish(args.get(0), check)));
+            case "leader" -> {
+                return client.leader(args.get(0)).orElse("none");
+            }
+            case "once" -> client.lock(args.get(0), lockOptions("10", "0").minHold(duration(args.get(1))), (fence, check) -> {
+                say("ran " + args.get(0));
+                if (args.get(2).equals("fail")) throw new IllegalStateException("the job fails");
+            });
             case "finish" -> FINISHED.get(args.get(0)).countDown();
             case "check" -> CHECKS.get(args.get(0)).run();
             case "entry" -> {
@@ -217,19 +226,27 @@ final class Driver {
         return null;
     }
 
-    private static void lock(String name, Duration ttl, String wait, String style) throws Exception {
-        var options = new Kvorum.LockOptions().ttl(ttl);
-        if (!wait.isEmpty()) options = options.maxWait(duration(wait));
+    private static Kvorum.LockOptions lockOptions(String ttl, String wait) {
+        var options = new Kvorum.LockOptions().ttl(duration(ttl));
+        return wait.isEmpty() ? options : options.maxWait(duration(wait));
+    }
+
+    private static Void awaitFinish(String name, Runnable check) throws InterruptedException {
+        CHECKS.put(name, check);
+        FINISHED.put(name, new CountDownLatch(1));
+        say("holding " + name);
+        FINISHED.get(name).await();
+        return null;
+    }
+
+    private static void lock(String name, Kvorum.LockOptions options, String style) throws Exception {
         switch (style) { // each style has a call of its own, so that the compiler selects the overload
             case "plain" -> client.lock(name, options, (fence, check) -> putFenced(name, fence));
             case "future" -> client.lock(name, options, (fence, check) -> late(() -> putFenced(name, fence)));
             case "future-default" -> client.lock(name, (fence, check) -> late(() -> putFenced(name, fence)));
             case "awaiting" -> client.lock(name, Kvorum.Work.awaiting((fence, check) -> late(() -> putFenced(name, fence))));
             case "hold" -> client.lock(name, options, (fence, check) -> {
-                CHECKS.put(name, check);
-                FINISHED.put(name, new CountDownLatch(1));
-                say("holding " + name);
-                FINISHED.get(name).await();
+                awaitFinish(name, check);
             });
             default -> client.lock(name, options, null);
         }

@@ -51,6 +51,12 @@ function styled(style, body) {
   return styles[style];
 }
 
+/** @param {string} name */
+function awaitFinish(name) {
+  console.log(`holding ${name}`);
+  return new Promise(resolve => (finishers[name] = resolve));
+}
+
 /** @type {(value: string, word: string) => boolean} */
 const isMeant = (value, word) => value === word || value === `${word}-${process.pid}`;
 
@@ -99,11 +105,19 @@ const commands = {
     const action = styled(style, async (fence, check) => {
       checks[name] = check;
       await client.put(`/${name}`, 'fenced', { fence });
-      if (style !== 'hold') return;
-      console.log(`holding ${name}`);
-      await new Promise(resolve => (finishers[name] = resolve));
+      if (style === 'hold') await awaitFinish(name);
     });
     return client.lock(name, action, { ttl: Number(ttl), wait: wait ? Number(wait) : undefined });
+  },
+  campaign: (name, ttl, wait, value) =>
+    client.campaign(name, value, () => awaitFinish(name), { ttl: Number(ttl), wait: wait ? Number(wait) : undefined }),
+  leader: async name => (await client.leader(name)) ?? 'none',
+  once(name, minHold, job) {
+    const action = () => {
+      console.log(`ran ${name}`);
+      if (job === 'fail') throw new Error('the job fails');
+    };
+    return client.lock(name, action, { wait: 0, minHold: Number(minHold) });
   },
   finish: name => finishers[name](),
   check: name => checks[name](),

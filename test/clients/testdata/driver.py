@@ -113,9 +113,25 @@ def lock(name: str, ttl: str, wait: str, style: str) -> None:
     with client.lock(name, ttl=number(ttl), wait=float(wait) if wait else None) as (fence, checks[name]):
         client.put("/" + name, "fenced", fence=fence)
         if style == "hold":
-            finished[name] = threading.Event()
-            say("holding " + name)
-            finished[name].wait()
+            await_finish(name)
+
+
+def campaign(name: str, ttl: str, wait: str, value: str) -> None:
+    with client.campaign(name, value, ttl=number(ttl), wait=float(wait) if wait else None) as (_, checks[name]):
+        await_finish(name)
+
+
+def await_finish(name: str) -> None:
+    finished[name] = threading.Event()
+    say("holding " + name)
+    finished[name].wait()
+
+
+def once(name: str, min_hold: str, job: str) -> None:
+    with client.lock(name, wait=0, min_hold=float(min_hold)):
+        say("ran " + name)
+        if job == "fail":
+            raise RuntimeError("the job fails")
 
 
 def number(text: str) -> Any:
@@ -147,6 +163,9 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "resolve": client.resolve,
     "work": work,
     "lock": lock,
+    "campaign": campaign,
+    "leader": lambda name: client.leader(name) or "none",
+    "once": once,
     "finish": lambda name: finished[name].set(),
     "check": lambda name: checks[name](),
     "many": many,

@@ -56,6 +56,21 @@ def check_ttl(ttl: float) -> int:
     return int(ttl)
 
 
+def check_lock(name: object) -> None:
+    _require(_text("name of a lock", name), "name of a lock", name, "it must not be empty")
+
+
+def check_proposal(value: object) -> None:
+    if not isinstance(value, str):
+        raise TypeError(f"the value of a candidate must be a str, not {type(value).__name__}")
+
+
+def check_min_hold(seconds: float) -> None:
+    if not isinstance(seconds, int | float):
+        raise TypeError(f"the minimum hold must be a number of seconds, not {type(seconds).__name__}")
+    _require(0 <= seconds < float("inf"), "minimum hold", seconds, "use a finite number of seconds that is not negative")
+
+
 def check_wait(wait: float | None) -> None:
     if not isinstance(wait, int | float | None):
         raise TypeError(f"the wait must be a number of seconds or None, not {type(wait).__name__}")

@@ -12,10 +12,11 @@ from typing import Any, overload
 from . import _checks, _keys
 from ._batch import Enqueued, Job, enqueue_all
 from ._callbacks import blocking
+from ._election import read_leader
 from ._folder import Folder, folder_of
 from ._follower import Follower
 from ._keys import Entry
-from ._lock import Holding, Lock, hold_lock
+from ._lock import Holding, Lock, LockRequest, hold_lock
 from ._registration import Registration
 from ._resolver import Resolver
 from ._subscriber import Subscriber
@@ -203,7 +204,7 @@ class Client:
         """
         return self._resolver.resolve(service)
 
-    def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None) -> AbstractContextManager[Lock]:
+    def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None, min_hold: float = 0) -> AbstractContextManager[Lock]:
         """Return a context manager that waits for a lock, renews it, and releases it.
 
         If the lock was lost during a block, the end of the block raises LostError. close() ends the wait with ClosedError.
@@ -212,15 +213,30 @@ class Client:
         Args:
             ttl: The seconds after which the lock expires if this process stops renewing it.
             wait: The seconds after which BusyError is raised if others still hold the lock. It may be 0; None sets no limit.
-                In an outage, UnavailableError is raised instead, after at least 2 s and at most 30 s of retries.
+                In an outage, UnavailableError is raised instead, after at least 2 s. If the cluster is unavailable from the
+                start, it is raised after at most 30 s.
+            min_hold: The least seconds for which the lock is held. The end of a shorter block waits for them, even after an
+                exception. KeyboardInterrupt and close() free the lock early.
         """
-        return Holding(partial(self._locker(name, ttl, wait), None))
+        return Holding(partial(self._hold, LockRequest(name, ttl, wait, min_hold), None))
 
-    def _locker(
-        self, name: str, ttl: int, wait: float | None
-    ) -> Callable[[threading.Event | None], AbstractContextManager[Lock]]:
-        _checks.check_wait(wait)
-        return partial(hold_lock, self._transport, self._tasks, name, _checks.check_ttl(ttl), wait)
+    def campaign(
+        self, name: str, value: str, *, ttl: int = TTL, wait: float | None = None, min_hold: float = 0
+    ) -> AbstractContextManager[Lock]:
+        """Return a context manager that waits for the leadership of an election, and resigns after its block.
+
+        It is a lock with a value that leader returns to others, such as an address, and has the same arguments. It also waits for
+        a cluster that is unavailable from the start.
+        """
+        _checks.check_proposal(value)
+        return Holding(partial(self._hold, LockRequest(name, ttl, wait, min_hold, value), None))
+
+    def _hold(self, request: LockRequest, abandoned: threading.Event | None) -> AbstractContextManager[Lock]:
+        return hold_lock(self._transport, self._tasks, request, abandoned)
+
+    def leader(self, name: str) -> str | None:
+        """Return the value of the leader of an election, or None if it has none."""
+        return read_leader(self._transport, name)
 
     def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> None:
         """Call handle(job, check) for one job at a time on a background thread, until close(). Return at once.

@@ -7,19 +7,39 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
 from functools import wraps
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from ._errors import BusyError, ClosedError, Error, LostError, RejectedError, UnavailableError
+from . import _checks
+from ._errors import BusyError, ClosedError, Error, LostError, RejectedError, UnavailableError, describe
 from ._hold import Hold
 from ._process import process_name
-from ._tasks import Tasks
+from ._tasks import Tasks, log
 from ._timing import BRIEF_RETRY, FINAL_RETRY, RETRY, WAIT
 from ._transport import Transport, path_of
 
 _T = TypeVar("_T")
 
 _INTERVAL = 0.5  # the least seconds between two requests for a lock
+_CHECK_INTERVAL = 0.1  # seconds, during the rest of a minimum hold
+
+
+@dataclass(frozen=True)
+class LockRequest:
+    """The arguments of Client.lock, or with a value, of Client.campaign."""
+
+    name: str
+    ttl: int
+    wait: float | None
+    min_hold: float
+    value: str | None = None
+
+    def __post_init__(self) -> None:
+        _checks.check_lock(self.name)
+        _checks.check_ttl(self.ttl)
+        _checks.check_wait(self.wait)
+        _checks.check_min_hold(self.min_hold)
 
 
 class Lock(NamedTuple):
@@ -82,19 +102,18 @@ class Holding(AbstractContextManager[Lock]):
 
 
 @contextmanager
-def hold_lock(
-    transport: Transport, tasks: Tasks, name: str, ttl: int, wait: float | None, abandoned: threading.Event | None
-) -> Iterator[Lock]:
-    """Acquire a lock, and release it after the block. Setting abandoned ends the wait, as closing the client does.
+def hold_lock(transport: Transport, tasks: Tasks, request: LockRequest, abandoned: threading.Event | None) -> Iterator[Lock]:
+    """Acquire a lock, and release it after the block and the minimum hold.
 
-    If the lock was lost, and the block has no exception of its own, raise LostError.
+    Setting abandoned ends the wait and the minimum hold, as closing the client does. If the lock was lost, and the block has no
+    exception of its own, raise LostError.
     """
     tasks.check_open()
-    path, pid = path_of("locks", name), os.getpid()
+    path, pid, ttl = path_of("locks", request.name), os.getpid(), int(request.ttl)
     # The ticket keeps our place in line between requests.
-    entry = {"ticket": str(uuid.uuid4()), "ttl": ttl, "owner": process_name()}
+    entry = {"ticket": str(uuid.uuid4()), "ttl": ttl, "owner": process_name(), "value": request.value}
     try:
-        grant, sent = _acquire(transport, tasks, path, entry, math.inf if wait is None else wait, abandoned)
+        grant, sent = _acquire(transport, tasks, path, entry, math.inf if request.wait is None else request.wait, abandoned)
     except Error:
         raise
     except BaseException:  # such as ClosedError and KeyboardInterrupt
@@ -104,13 +123,28 @@ def hold_lock(
     holder = f"{path}/{grant['id']}"
     try:
         with Hold(transport, tasks.closing, holder, ttl, sent + grant.get("waited_ms", 0) / 1000) as hold:
-            yield Lock(grant["fence"], hold.check)
+            end = time.monotonic() + request.min_hold
+            try:
+                yield Lock(grant["fence"], hold.check)
+            except (Exception, SystemExit):  # failed work has run too; only an interrupt frees the lock early
+                if os.getpid() == pid:
+                    with suppress(LostError):
+                        _keep(hold, end, tasks, abandoned)
+                raise
             if os.getpid() == pid:
-                hold.check_held()
+                _keep(hold, end, tasks, abandoned)
     finally:
         was_gone = os.getpid() == pid and _release(transport, holder)  # a forked child must not release its parent's lock
     if was_gone:
         raise LostError(f"no longer holding {holder}: it has expired or was deleted")
+
+
+def _keep(hold: Hold, end: float, tasks: Tasks, abandoned: threading.Event | None) -> None:
+    """Wait for the end of a minimum hold. Raise LostError if another holder may have begun."""
+    hold.check_held()
+    while (rest := end - time.monotonic()) > 0 and not tasks.closing.is_set() and not (abandoned and abandoned.is_set()):
+        tasks.closing.wait(min(rest, _CHECK_INTERVAL))
+        hold.check_held()
 
 
 def _release(transport: Transport, holder: str) -> bool:
@@ -128,29 +162,37 @@ def _acquire(
     """Return the grant, and when the first request that may have obtained it was sent.
 
     The transport would repeat a request with its original wait, and so exceed the deadline. So this loop repeats it.
+
+    A waiter outlasts an outage, and joins the end of the line if it has lost its place. But a lock fails if the cluster is
+    unavailable from the start, so that the runs of a cron job do not pile up. A candidate of an election waits even then.
     """
-    deadline = time.monotonic() + wait
+    deadline, is_patient = time.monotonic() + wait, entry["value"] is not None
     unanswered: float | None = None  # when the first request after the last response was sent
     while not (abandoned and abandoned.is_set()):
         sent = time.monotonic()
         unanswered = sent if unanswered is None else unanswered
-        milliseconds = math.ceil(1000 * min(WAIT, max(0, deadline - sent)))
+        query = {**entry, "wait": f"{math.ceil(1000 * min(WAIT, max(0, deadline - sent)))}ms"}
         try:
-            grant = json.loads(transport.send("POST", path, {**entry, "wait": f"{milliseconds}ms"}, retry_for=0).body)
+            grant = json.loads(transport.send("POST", path, query, retry_for=0, abortable=True).body)
             tasks.check_open()
             return grant, unanswered
-        except UnavailableError:
-            limit = min(max(deadline, unanswered + BRIEF_RETRY), unanswered + RETRY)
+        except UnavailableError as error:
+            limit = min(max(deadline, unanswered + BRIEF_RETRY), math.inf if is_patient else unanswered + RETRY)
             if time.monotonic() >= limit:
                 raise
+            if is_patient and sent == unanswered:
+                log.warning("still waiting for a lock: %s", describe(error))
         except RejectedError as error:
-            if error.status != 409 or "limit" in error.details:  # with a limit, the name belongs to a semaphore
+            # Status 410 means that the place in line was lost. With a limit, the name belongs to a semaphore.
+            if error.status not in (409, 410) or "limit" in error.details:
                 raise
             if time.monotonic() >= deadline:
+                if error.status == 410:
+                    raise
                 with suppress(Error):  # the place in line then expires
                     _remove_waiter(transport, path, error.details)
                 raise BusyError(error.status, str(error), error.details) from None
-            unanswered, limit = None, deadline
+            unanswered, limit, is_patient = None, deadline, True
         tasks.closing.wait(min(sent + _INTERVAL, limit) - time.monotonic())
         tasks.check_open()
     raise ClosedError("the wait for the lock was cancelled")

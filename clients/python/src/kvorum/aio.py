@@ -13,13 +13,13 @@ from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar, overload
 
-from . import _client
+from . import _checks, _client
 from ._batch import Enqueued, Job
 from ._callbacks import check_callback
 from ._errors import ClosedError, LostError
 from ._folder import Folder
 from ._keys import Entry
-from ._lock import Blocks, Lock
+from ._lock import Blocks, Lock, LockRequest
 from ._tasks import Tasks, log
 from ._timing import RETRY, TTL
 from ._transport import Response, cancellation
@@ -128,9 +128,22 @@ class Client:
         known = self._client._resolver.known(service)
         return await self._request(partial(self._client.resolve, service)) if known is None else known
 
-    def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None) -> AbstractAsyncContextManager[Lock]:
+    def lock(
+        self, name: str, *, ttl: int = TTL, wait: float | None = None, min_hold: float = 0
+    ) -> AbstractAsyncContextManager[Lock]:
         """Return a context manager for "async with". If the lock is lost, its block is cancelled, and it raises LostError."""
-        return _Holding(self._client._locker(name, ttl, wait))
+        return _Holding(partial(self._client._hold, LockRequest(name, ttl, wait, min_hold)))
+
+    def campaign(
+        self, name: str, value: str, *, ttl: int = TTL, wait: float | None = None, min_hold: float = 0
+    ) -> AbstractAsyncContextManager[Lock]:
+        """Return a context manager that holds the leadership of an election, as lock holds a lock."""
+        _checks.check_proposal(value)
+        return _Holding(partial(self._client._hold, LockRequest(name, ttl, wait, min_hold, value)))
+
+    async def leader(self, name: str) -> str | None:
+        """Return the value of the leader of an election, or None if it has none."""
+        return await self._request(partial(self._client.leader, name))
 
     def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> Awaitable[None]:
         """Run handle(job, check) for one job at a time, until close(). It returns at once, so awaiting it is optional."""
@@ -274,7 +287,8 @@ class _Holding(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
 @asynccontextmanager
 async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]]) -> AsyncIterator[Lock]:
     """Let a thread acquire, watch and release a lock."""
-    done = threading.Event()  # ends the wait, or releases the lock
+    done = threading.Event()  # the block has ended
+    abandoned = threading.Event()  # ends the wait, or the minimum hold
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     granted: asyncio.Future[Lock] = loop.create_future()
     loss: LostError | None = None
@@ -287,7 +301,7 @@ async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]
             task.cancel()
 
     def hold() -> None:
-        with locker(done) as lock:
+        with locker(abandoned) as lock:
             loop.call_soon_threadsafe(granted.set_result, lock)
             try:
                 while not done.wait(_CHECK_INTERVAL) and not loop.is_closed():
@@ -307,7 +321,11 @@ async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]
             raise loss
         is_inside = True
         yield granted.result()
+    except KeyboardInterrupt:
+        abandoned.set()
+        raise
     except asyncio.CancelledError:
+        abandoned.set()
         if loss is None or not is_inside or getattr(task, "cancelling", lambda: 1)() > 1:  # the application has cancelled it too
             raise
     finally:
@@ -315,10 +333,12 @@ async def _hold(locker: Callable[[threading.Event], AbstractContextManager[Lock]
             getattr(task, "uncancel", lambda: 0)()  # since Python 3.11
         is_inside = False
         done.set()
-        if granted.done():
-            try:
+        try:
+            if granted.done():
                 await holder
-            except LostError as error:  # it must not replace an exception of the block
-                loss = loss or error
+        except LostError as error:  # it must not replace an exception of the block
+            loss = loss or error
+        finally:
+            abandoned.set()
     if loss:
         raise loss

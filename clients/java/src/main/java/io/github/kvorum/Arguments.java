@@ -80,6 +80,14 @@ final class Arguments {
         require(isValid, "TTL", ttl, "use a whole number of seconds from 2 to 86400");
     }
 
+    static void checkLock(String name) {
+        require(!present("name of a lock", name).isEmpty(), "name of a lock", name, "it must not be empty");
+    }
+
+    static void checkMinHold(Duration time) {
+        require(!present("minimum hold", time).isNegative(), "minimum hold", time, "it must not be negative");
+    }
+
     static void checkWait(Duration wait) {
         require(!present("wait", wait).isNegative(), "wait", wait, "it must not be negative");
     }

@@ -618,7 +618,7 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
-     * Holds a lock as {@link #lock(String, Work)} does, with a TTL or a limit on the wait.
+     * Holds a lock as {@link #lock(String, Work)} does, with a TTL, a limit on the wait, or a minimum hold.
      *
      * @param name the name of the lock
      * @param options such as {@code new LockOptions().maxWait(Duration.ZERO)}
@@ -627,8 +627,7 @@ public final class Kvorum implements AutoCloseable {
      * @throws Exception as for {@link #lock(String, Work)}
      */
     public void lock(String name, LockOptions options, Work work) throws Exception {
-        Arguments.present("work", work);
-        try (var lock = new Lock(transport, tasks, name, Arguments.present("options", options))) {
+        try (var lock = new Lock(transport, tasks, name, null, options)) {
             lock.run(work);
         }
     }
@@ -643,6 +642,71 @@ public final class Kvorum implements AutoCloseable {
      */
     public void lock(String name, LockOptions options, Work.Returning work) throws Exception {
         lock(name, options, (Work) work);
+    }
+
+    /**
+     * Waits for the leadership of an election, and resigns after some work. It is a {@link #lock(String, Work) lock} with a value. It also
+     * waits for a cluster that is unavailable from the start.
+     *
+     * @param name the name of the election
+     * @param value what {@link #leader} returns to others, such as an address
+     * @param work receives the fence
+     * @throws Exception as for {@link #lock(String, Work)}
+     */
+    public void campaign(String name, String value, Work work) throws Exception {
+        campaign(name, value, new LockOptions(), work);
+    }
+
+    /**
+     * Leads as {@link #campaign(String, String, Work)} does, until a future that the work returns has ended.
+     *
+     * @param name the name of the election
+     * @param value what {@link #leader} returns to others
+     * @param work receives the fence
+     * @throws Exception as for {@link #lock(String, Work)}, or if the future fails with it
+     */
+    public void campaign(String name, String value, Work.Returning work) throws Exception {
+        campaign(name, value, (Work) work);
+    }
+
+    /**
+     * Leads as {@link #campaign(String, String, Work)} does, with options.
+     *
+     * @param name the name of the election
+     * @param value what {@link #leader} returns to others
+     * @param options as for a lock
+     * @param work receives the fence
+     * @throws Exception as for {@link #lock(String, LockOptions, Work)}
+     */
+    public void campaign(String name, String value, LockOptions options, Work work) throws Exception {
+        try (var lock = new Lock(transport, tasks, name, Arguments.present("value", value), options)) {
+            lock.run(work);
+        }
+    }
+
+    /**
+     * Leads as {@link #campaign(String, String, LockOptions, Work)} does, until a future that the work returns has ended.
+     *
+     * @param name the name of the election
+     * @param value what {@link #leader} returns to others
+     * @param options as for a lock
+     * @param work receives the fence
+     * @throws Exception as for {@link #lock(String, LockOptions, Work)}, or if the future fails with it
+     */
+    public void campaign(String name, String value, LockOptions options, Work.Returning work) throws Exception {
+        campaign(name, value, options, (Work) work);
+    }
+
+    /**
+     * Reads the leader of an election.
+     *
+     * @param name the name of the election
+     * @return the value of its leader, if it has one
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public Optional<String> leader(String name) throws Failure, InterruptedException {
+        return Election.readLeader(transport, name);
     }
 
     /**
@@ -1089,17 +1153,20 @@ public final class Kvorum implements AutoCloseable {
     public static final class LockOptions {
         final Duration ttl;
         final Duration maxWait;
+        final Duration minHold;
 
-        /** Creates the defaults: a TTL of 10 s, and an unlimited wait. */
+        /** Creates the defaults: a TTL of 10 s, an unlimited wait, and no minimum hold. */
         public LockOptions() {
-            this(Timing.TTL, ChronoUnit.FOREVER.getDuration());
+            this(Timing.TTL, ChronoUnit.FOREVER.getDuration(), Duration.ZERO);
         }
 
-        private LockOptions(Duration ttl, Duration maxWait) {
+        private LockOptions(Duration ttl, Duration maxWait, Duration minHold) {
             Arguments.checkTtl(ttl);
             Arguments.checkWait(maxWait);
+            Arguments.checkMinHold(minHold);
             this.ttl = ttl;
             this.maxWait = maxWait;
+            this.minHold = minHold;
         }
 
         /**
@@ -1109,7 +1176,7 @@ public final class Kvorum implements AutoCloseable {
          * @return the new options
          */
         public LockOptions ttl(Duration ttl) {
-            return new LockOptions(ttl, maxWait);
+            return new LockOptions(ttl, maxWait, minHold);
         }
 
         /**
@@ -1119,7 +1186,18 @@ public final class Kvorum implements AutoCloseable {
          * @return the new options
          */
         public LockOptions maxWait(Duration maxWait) {
-            return new LockOptions(ttl, maxWait);
+            return new LockOptions(ttl, maxWait, minHold);
+        }
+
+        /**
+         * Sets the least time for which the lock is held. After shorter work, the call waits for it, even if the work has failed. An
+         * interrupt and {@link Kvorum#close} free the lock early.
+         *
+         * @param minHold counted from the start of the work
+         * @return the new options
+         */
+        public LockOptions minHold(Duration minHold) {
+            return new LockOptions(ttl, maxWait, minHold);
         }
     }
 
