@@ -118,7 +118,8 @@ func testReaders(t *testing.T, languages []language) {
 			t.Errorf("the folder and the leader are %q", got)
 		}
 	})
-	if text := strings.TrimPrefix(read(t, log), before); !strings.Contains(text, drivers[0].folder()) || strings.Contains(text, "PermissionDenied") {
+	text := strings.TrimPrefix(read(t, log), before)
+	if !strings.Contains(text, drivers[0].folder()) || strings.Contains(text, "PermissionDenied") {
 		t.Errorf("the audit log is %s", text)
 	}
 	for _, d := range drivers {

@@ -33,7 +33,7 @@ func TestFrameworks(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() {
-		t.Run("first programs", func(t *testing.T) { testFirstPrograms(t, in) })
+		t.Run("the guide's programs", func(t *testing.T) { testGuidePrograms(t, in) })
 		t.Run("asyncio and forks", func(t *testing.T) { testPython(t, in) })
 	})
 

@@ -94,22 +94,6 @@ func (s *shop) start() {
 	s.t.Cleanup(func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }) // the group may have ended
 }
 
-// testFirstPrograms runs the programs with which the guide to the libraries begins.
-func testFirstPrograms(t *testing.T, in installation) {
-	c := cluster.Start(t, cluster.Options{Proxy: true})
-	sources := map[string]string{}
-	for _, file := range printedFile.FindAllStringSubmatch(read(t, "../../docs/guides/languages.md"), -1) {
-		sources[file[2]] = strings.ReplaceAll(file[1], "http://127.0.0.1:23790", c.Proxy.URL)
-	}
-	for i, name := range []string{"hello.py", "hello.mjs", "Hello.java"} {
-		l := in.languages()[i]
-		l.runtime = slices.DeleteFunc(l.runtime, func(flag string) bool { return strings.Contains(flag, "trustStore") })
-		cmd := l.command(string(in), cluster.WriteFile(t, string(in), name, sources[name]))
-		cluster.Launch(t, cmd).Ends(0, "blue")
-	}
-	c.Admin().Want("GET queues/mail", "", 200, `"waiting":3`)
-}
-
 // workers returns the children of the server, without the resource tracker of Python's multiprocessing.
 func (s *shop) workers() (pids []int) {
 	parent := strconv.Itoa(s.server.Child.Process.Pid)
