@@ -289,7 +289,7 @@ paths:
         - {name: process, in: query, schema: {type: string}, description: A random text that the program chooses at each start. It reveals processes that share a name.}
         - {name: stopping, in: query, schema: {type: boolean}, description: 'The program is stopping in order. Its report is withdrawn, and the request does not wait.'}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
-        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper and group.'}
+        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper, group, parent and children.'}
         - {name: Prefer, in: header, schema: {type: string}, description: 'With return=minimal, an unchanged version has the status 204.'}
       responses:
         "200":
@@ -1393,7 +1393,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
-        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper and group.'}
+        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper, group, parent and children.'}
       responses:
         "204":
           description: Success.
@@ -1420,7 +1420,7 @@ paths:
         - {name: owner, in: query, schema: {type: string}, description: Describes the client.}
         - {name: failed, in: query, schema: {type: boolean}, description: The instance should get no traffic.}
         - {name: failing, in: query, schema: {type: string}, description: 'Why the instance should get no traffic. Unless it is empty, it implies failed.'}
-        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper and group.'}
+        - {name: Kvorum-Process, in: header, schema: {type: string}, description: 'Identifies one of a service''s processes on a machine. A form with host, id, name, helper, group, parent and children.'}
       responses:
         "200":
           description: Success.

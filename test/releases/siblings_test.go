@@ -207,6 +207,28 @@ func TestSiblings_RecyclingAndProxyRestartsFailNoRollout(t *testing.T) {
 	})
 }
 
+// The new workers reach the restarted proxy before the old ones, which pause between their attempts.
+func TestSiblings_WorkersThatStartJustAfterTheirProxyFailNoRollout(t *testing.T) {
+	for _, old := range []string{"a", "a b"} {
+		withWorkers(t, func(t *testing.T, c *cluster.Cluster, u cluster.User) {
+			for id := range strings.FieldsSeq(old) {
+				startWorker(u, "host", id, accept)
+			}
+			rollout := releaseColour(c.Admin(), "red", oneStage)
+			time.Sleep(3 * time.Second)
+			c.Proxy.Restart()
+			var starts sync.WaitGroup
+			for _, id := range []string{"c", "d"} {
+				starts.Go(func() { startWorker(u, "host", id, accept) })
+			}
+			starts.Wait()
+			if output := rollout.Ends(0, ""); strings.Contains(output, "restart") {
+				t.Errorf("the publisher has seen a restart: %s", output)
+			}
+		})
+	}
+}
+
 func TestSiblings_OneNameOnTwoMachinesIsAConflict(t *testing.T) {
 	withWorkers(t, func(t *testing.T, c *cluster.Cluster, u cluster.User) {
 		startWorker(u, "host", "a", accept)

@@ -48,3 +48,46 @@ func TestSiblings_TheLastOneWithdrawsTheInstance(t *testing.T) {
 		wantListed(true, "after the other has reached the new proxy")
 	})
 }
+
+const siblingsHeartbeat = "PUT services/web/one?addr=10.0.0.1:80"
+
+func TestSiblings_TheInstanceFailsWhileAnyOfThemDoes(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{Proxy: true}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.Proxy.User()
+		healthy, sick := u.With("Kvorum-Process", "host=web1&id=a"), u.With("Kvorum-Process", "host=web1&id=b")
+		fail := func() {
+			healthy.Want(siblingsHeartbeat, "", 200, "passing")
+			sick.Want(siblingsHeartbeat+"&failing=stuck", "", 200, "failing")
+			time.Sleep(2 * time.Second)
+			healthy.Want(siblingsHeartbeat, "", 200, "failing")
+			u.Want("GET services/web?all", "", 200, `"reason":"stuck"`)
+		}
+		fail()
+		sick.Want(siblingsHeartbeat, "", 200, "passing")
+		fail()
+		sick.Want("DELETE services/web/one", "", 204, "")
+		fail()
+		time.Sleep(4 * time.Second) // the sick one has crashed
+		healthy.Want(siblingsHeartbeat, "", 200, "passing")
+
+		sick.Want(siblingsHeartbeat+"&failing=two%0Alines", "", 400, "one line")
+		healthy.Want(siblingsHeartbeat, "", 200, "passing")
+	})
+}
+
+func TestSiblings_AParentMayWithdrawItsChildren(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{Proxy: true}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.Proxy.User()
+		process := func(fields string) cluster.User { return u.With("Kvorum-Process", "host=web1&"+fields) }
+		for _, test := range []struct{ other, parent, want string }{
+			{"id=b&parent=a", "id=a&children=1", `"instances":[]`},
+			{"id=b&parent=a", "id=a", "passing"},
+			{"id=b&parent=c", "id=a&children=1", "passing"},
+		} {
+			process("id=a").Want(siblingsHeartbeat, "", 200, "")
+			process(test.other).Want(siblingsHeartbeat, "", 200, "")
+			process(test.parent).Want("DELETE services/web/one", "", 204, "")
+			u.Want("GET services/web?all", "", 200, test.want)
+		}
+	})
+}

@@ -55,6 +55,7 @@ type DrainFunc func(context.Context, kvstore.Store, Drain) (Result, error)
 func New(host route.Host) *Module {
 	host.Store = kvstore.NewStore(kvstore.WithReserve(host.Store.Conn)) // urgent calls: DNS needs the catalog
 	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
+	m.registrants = newRegistrants()
 	m.markTried = sync.OnceFunc(func() { close(m.tried) })
 	m.polls = longpoll.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) *Catalog {
 		c := new(Catalog)

@@ -134,13 +134,14 @@ func (m *Module) put(r *route.Request) (_ any, err error) {
 	if r.Params.Has("addr") && reg.Addr == "" { // probably an unset variable in the client's script
 		return nil, kvstore.Invalid("addr", "is empty; omit it for an instance without an address")
 	}
-	send := func(ctx context.Context) (Result, error) {
-		if m.renewUnchanged(ctx, r, reg) {
-			return Result{Status: Passing}, nil
-		}
-		return Heartbeat(ctx, r.Store, reg)
-	}
-	return m.registrants.heartbeat(r, reg, func() (any, error) { return m.write(r, send) })
+	return m.registrants.heartbeat(r, reg, func(combined *Registration) (any, error) {
+		return m.write(r, func(ctx context.Context) (Result, error) {
+			if m.renewUnchanged(ctx, r, combined) {
+				return Result{Status: Passing}, nil
+			}
+			return Heartbeat(ctx, r.Store, combined)
+		})
+	})
 }
 
 func (m *Module) drain(r *route.Request) (any, error) {

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"reflect"
 	"slices"
 	"time"
 
@@ -8,43 +9,78 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/route/siblings"
 )
 
-// registrants are the processes that register an instance over HTTP. The last of several siblings withdraws it.
+// registrants are the processes that register an instance over HTTP. Siblings share their address, so a client cannot avoid one of them.
+// Their instance is therefore failing while any of them is, and the last of them withdraws it.
 type registrants struct {
-	groups siblings.Groups[registrant, struct{}]
+	groups *siblings.Groups[registrant, sentHeartbeat]
 }
 
 // registrant is the last heartbeat of a process. It is zero if the server has seen none.
 type registrant struct {
-	addr string
-	ttl  time.Duration
+	addr, failing string
+	ttl           time.Duration
 }
 
-// siblingsReturn is the time within which each process of the libraries sends a heartbeat, which restores a lost group.
-const siblingsReturn = DefaultTTL * 2 / 5
+// sentHeartbeat is the last heartbeat that was sent for a group.
+type sentHeartbeat struct {
+	registration Registration
+	result       any
+	by           string // the ID of the process
+	at           time.Time
+}
 
-// heartbeat records the sender of a heartbeat, and calls send. It first waits for a withdrawal in progress, which could otherwise undo
-// the heartbeat.
-func (rs *registrants) heartbeat(r *route.Request, reg *Registration, send func() (any, error)) (_ any, err error) {
+func newRegistrants() registrants {
+	return registrants{siblings.NewGroups[registrant, sentHeartbeat](siblings.Options[registrant]{
+		// The libraries send three heartbeats in each TTL.
+		GapMax: func(s siblings.Sibling[registrant]) time.Duration { return s.State.ttl / 2 },
+		Return: DefaultTTL * 2 / 5,
+	})}
+}
+
+// heartbeat records the sender of a heartbeat, and calls send with the registration of its group.
+func (rs registrants) heartbeat(r *route.Request, reg *Registration, send func(*Registration) (any, error)) (result any, err error) {
 	p, err := siblings.ProcessOf(r)
 	if err != nil {
 		return nil, err
 	} else if p.ID == "" {
-		return send()
+		return send(reg)
 	}
-	v := rs.groups.Enter(p, reg.Service+"/"+reg.ID, func(last *registrant) { *last = registrant{reg.Addr, reg.TTL} })
+	if err := reg.Check(); err != nil { // an invalid reason would fail the heartbeats of the siblings too
+		return nil, err
+	}
+	v := rs.groups.Enter(p, reg.Service+"/"+reg.ID, func(last *registrant) { *last = registrant{reg.Addr, reg.Failing, reg.TTL} })
 	defer func() { v.End(r.Context(), err) }()
 	if token, shared := v.Token(p.ID); shared {
 		siblings.SetToken(r, token)
 	}
-	if err := v.Write(r.Context(), func(*struct{}) error { return nil }); err != nil {
-		return nil, err
-	}
-	return send()
+	err = v.WithSiblings(r.Context(), func(g *siblings.Group[registrant, sentHeartbeat]) (err error) {
+		if g.HasLeft { // a withdrawal has overtaken the heartbeat
+			result = Result{}
+			return nil
+		}
+		combined, sent := *reg, g.Written
+		for _, s := range g.Live {
+			if s.State.addr == reg.Addr {
+				combined.Failing = max(combined.Failing, s.State.failing) // all heartbeats must choose the same reason
+			}
+		}
+		// The heartbeats of a group run one at a time, so their cost must not grow with the number of processes.
+		if sent.by != p.ID && time.Since(sent.at) < reg.TTL/10 && reflect.DeepEqual(sent.registration, combined) {
+			result = sent.result
+			return nil
+		}
+		began := time.Now()
+		*sent = sentHeartbeat{}
+		if result, err = send(&combined); err == nil {
+			*sent = sentHeartbeat{combined, result, p.ID, began}
+		}
+		return err
+	})
+	return result, err
 }
 
-// withdraw calls deregister, unless a sibling of the sender still serves the instance's address. A sibling that has sent no
-// heartbeat for half of its TTL has probably crashed.
-func (rs *registrants) withdraw(r *route.Request, reg *Registration, deregister func() error) error {
+// withdraw calls deregister, unless a live sibling of the sender still serves the instance's address.
+func (rs registrants) withdraw(r *route.Request, reg *Registration, deregister func() error) error {
 	p, err := siblings.ProcessOf(r)
 	if err != nil {
 		return err
@@ -54,18 +90,13 @@ func (rs *registrants) withdraw(r *route.Request, reg *Registration, deregister 
 	v := rs.groups.Enter(p, reg.Service+"/"+reg.ID, func(last *registrant) { own = *last })
 	defer v.End(ctx, nil)
 	v.Leave()
-	isServed := func() bool {
-		return slices.ContainsFunc(v.Others(), func(s siblings.Sibling[registrant]) bool {
-			return s.Silence() < s.State.ttl/2 && (own == registrant{} || s.State.addr == own.addr)
-		})
-	}
-	if !isServed() {
-		v.AwaitRestored(ctx, siblingsReturn)
-	}
-	return v.Write(ctx, func(*struct{}) error {
-		if isServed() {
+	serves := func(s siblings.Sibling[registrant]) bool { return own == registrant{} || s.State.addr == own.addr }
+	v.AwaitRestored(ctx, serves)
+	return v.WithSiblings(ctx, func(g *siblings.Group[registrant, sentHeartbeat]) error {
+		if slices.ContainsFunc(g.Live, serves) {
 			return nil
 		}
+		*g.Written = sentHeartbeat{}
 		return deregister()
 	})
 }

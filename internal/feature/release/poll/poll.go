@@ -89,9 +89,7 @@ type Polls struct {
 	ranges   *longpoll.Polls[polledRange]
 	changes  *longpoll.Results[map[string][]byte]
 	bytesMax int64
-
-	created time.Time
-	groups  pollGroups
+	groups   *siblings.Groups[poller, sentReport]
 }
 
 // rereadInterval is how long a poll relies on its watches before it reads the folder again. A proxy may have resumed them at a
@@ -117,7 +115,7 @@ func newPolledRange(_ string, kvs []*mvccpb.KeyValue) polledRange {
 func NewPolls(host route.Host, bytesMax int64) *Polls {
 	return &Polls{
 		ranges: longpoll.NewPolls(host, bytesMax, newPolledRange), changes: longpoll.NewResults[map[string][]byte](), bytesMax: bytesMax,
-		created: time.Now(),
+		groups: siblings.NewGroups[poller, sentReport](siblings.Options[poller]{GapMax: gapMax, Return: siblingsReturn}),
 	}
 }
 

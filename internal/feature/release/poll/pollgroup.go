@@ -25,8 +25,8 @@ const (
 )
 
 type (
-	pollGroups = siblings.Groups[poller, sentReport]
-	sibling    = siblings.Sibling[poller]
+	pollers = siblings.Group[poller, sentReport]
+	sibling = siblings.Sibling[poller]
 )
 
 // A poller is what a server remembers of a process.
@@ -66,19 +66,14 @@ type groupPoll struct {
 func (ps *Polls) join(ctx context.Context, f release.Folder, p Poll, last version) *groupPoll {
 	g := &groupPoll{own: poller{p, last, last}}
 	subject := fmt.Sprintf("%q %q %q", f.Prefix, p.Machine.Name, p.Machine.Target)
-	g.visit = ps.groups.Enter(p.Sibling, subject, func(known *poller) { *known = g.own })
-	g.visit.AwaitRestored(ctx, siblingsReturn)
-	if g.visit.IsNew && p.Sibling.ID != "" && !p.Stopping {
-		deadline := ps.created.Add(siblingsReturn)
-		for _, s := range g.visit.Others() {
-			if due := s.Ended.Add(gapMax(s)); due.After(deadline) {
-				deadline = due
-			}
-		}
-		if !g.visit.AwaitOther(ctx, deadline) {
-			g.visit.Forget(func(s sibling) bool { return !isAlive(s) })
-		}
+	if p.Version != "" {
+		p.Sibling.OwnToken = p.Process
 	}
+	g.visit = ps.groups.Enter(p.Sibling, subject, func(known *poller) { *known = g.own })
+	if p.Sibling.ID != "" && !p.Stopping {
+		g.visit.Join(ctx)
+	}
+	g.visit.AwaitRestored(ctx, nil)
 	token, shared := g.visit.Token(cmp.Or(p.Sibling.Token, p.Process))
 	if shared {
 		g.token = token
@@ -95,8 +90,6 @@ func gapMax(s sibling) time.Duration {
 	return pollGapMax
 }
 
-func isAlive(s sibling) bool { return s.Silence() < gapMax(s) }
-
 // isSuspect reports whether the end of a process is evidence against its content.
 func isSuspect(s sibling) bool {
 	return !s.Helper && (s.State.sent.IsCandidate() || s.State.sent != s.State.last)
@@ -110,14 +103,14 @@ type reporting struct {
 }
 
 // report returns the report of the group.
-func (g *groupPoll) report(r reporting) machines.Report {
-	g.visit.Forget(func(s sibling) bool {
+func (g *groupPoll) report(others *pollers, r reporting) machines.Report {
+	others.Forget(func(s sibling) bool {
 		sent := s.State.sent
 		isRelevant := sent.Rollout == r.offer.Rollout && (sent.IsCandidate() || r.isCurrent(sent))
-		return !isAlive(s) && (!isSuspect(s) || !isRelevant || s.Silence() > siblings.Memory)
+		return !isSuspect(s) || !isRelevant || s.Silence() > siblings.Memory
 	})
 	var all []poller
-	for _, s := range g.visit.Others() {
+	for _, s := range slices.Concat(others.Live, others.Silent) {
 		p := s.State
 		if s.Silence() >= services.DefaultTTL {
 			p.last, p.Error, p.Broken = p.sent, fmt.Sprintf(siblingSilent, cmp.Or(s.Name, s.ID)), true
@@ -161,14 +154,15 @@ func (p poller) rank(offer release.Assignment) int {
 
 // send stores the report of the group, and withdraws it when its last process stops. It reports whether the group owns it (RO5).
 func (g *groupPoll) send(ctx context.Context, f release.Folder, r reporting) (isOwner bool, _ error) {
-	err := g.visit.Write(ctx, func(sent *sentReport) (err error) {
-		if g.visit.HasLeft() {
+	err := g.visit.WithSiblings(ctx, func(others *pollers) (err error) {
+		if others.HasLeft {
 			return services.ErrWithdrawn
 		}
-		report, isLast := g.report(r), false
+		sent, report, isLast := others.Written, g.report(others, r), false
 		if g.own.Stopping {
 			g.visit.Leave()
-			isLast = !slices.ContainsFunc(g.visit.Others(), func(s sibling) bool { return (isAlive(s) && !s.Helper) || isSuspect(s) })
+			// report has forgotten the silent processes, except for suspects.
+			isLast = len(others.Silent) == 0 && !slices.ContainsFunc(others.Live, func(s sibling) bool { return !s.Helper })
 		}
 		// The cost for the cluster must not grow with the number of processes.
 		isFresh := sent.by != g.own.Sibling.ID && time.Since(sent.at) < machines.Interval/2 && reflect.DeepEqual(sent.report, report)
@@ -188,6 +182,10 @@ func (g *groupPoll) send(ctx context.Context, f release.Folder, r reporting) (is
 
 // renew renews the report with one heartbeat. If it returns false, the caller must call send.
 func (g *groupPoll) renew(ctx context.Context, f release.Folder, r reporting) bool {
-	return !g.visit.HasLeft() && reflect.DeepEqual(g.holding, g.report(r)) &&
-		g.sender.Renew(ctx, f.Store.WithCallTimeout(machines.Interval/2))
+	isUnchanged := false
+	_ = g.visit.WithSiblings(ctx, func(others *pollers) error { // it fails only if ctx has ended
+		isUnchanged = !others.HasLeft && reflect.DeepEqual(g.holding, g.report(others, r))
+		return nil
+	})
+	return isUnchanged && g.sender.Renew(ctx, f.Store.WithCallTimeout(machines.Interval/2))
 }

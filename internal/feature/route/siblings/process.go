@@ -20,7 +20,7 @@ const (
 // The descriptions of the headers, for routes.
 var (
 	ProcessHeader = route.Text(processHeader,
-		"Identifies one of a service's processes on a machine. A form with host, id, name, helper and group.")
+		"Identifies one of a service's processes on a machine. A form with host, id, name, helper, group, parent and children.")
 	GroupHeader = route.Text(groupHeader, "Present if the service has had several processes. Send it back as the field group.")
 )
 
@@ -34,6 +34,13 @@ type Process struct {
 
 	// Token is the group's token from an earlier response, or empty if the process has never had a sibling.
 	Token string
+
+	// OwnToken is the token by which the cluster may know a process without siblings. It is empty for a new process. The header does
+	// not have it.
+	OwnToken string
+
+	Parent       string // the ID of the process from which a fork has copied this one's part, or empty
+	WithChildren bool   // if the process leaves, so do those whose Parent it is
 
 	machine string // equal for processes with the same host name, address and credentials
 }
@@ -61,6 +68,7 @@ func parseProcess(header string) (Process, error) {
 	}
 	return Process{
 		ID: form.Get("id"), Name: form.Get("name"), Helper: form.Get("helper") == "1", Token: token, machine: form.Get("host"),
+		Parent: form.Get("parent"), WithChildren: form.Get("children") == "1",
 	}, nil
 }
 

@@ -13,13 +13,14 @@
 package siblings
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
@@ -31,12 +32,30 @@ const (
 	processesMax = 100_000
 )
 
-// Groups holds the groups of one kind. Each process has a state of type P, and each group one of type G. The zero value is ready to use.
+// Options describe how often the processes of one kind send requests. Both fields are required.
+type Options[P any] struct {
+	// GapMax returns the time within which a live process sends its next request.
+	GapMax func(Sibling[P]) time.Duration
+
+	// Return is the time within which all processes reach a server that has restarted.
+	Return time.Duration
+}
+
+// Groups holds the groups of one kind. Each process has a state of type P, and each group one of type G.
 type Groups[P, G any] struct {
+	// Immutable.
+	options Options[P]
+	created time.Time
+
 	mu        sync.Mutex // also guards all groups and their siblings
 	groups    map[groupKey]*group[P, G]
 	processes int
 	swept     time.Time
+}
+
+// NewGroups returns the groups of a server that is starting.
+func NewGroups[P, G any](o Options[P]) *Groups[P, G] {
+	return &Groups[P, G]{options: o, created: time.Now(), groups: map[groupKey]*group[P, G]{}}
 }
 
 // A groupKey is the hash of a machine and a subject.
@@ -44,14 +63,14 @@ type groupKey [sha256.Size]byte
 
 type group[P, G any] struct {
 	// Immutable.
-	created  time.Time
-	restored bool          // its first request had a token
-	writing  chan struct{} // capacity 1: full while a visit writes for the group
+	created time.Time
+	writing chan struct{} // capacity 1: full while a visit is in WithSiblings
 
 	written G // guarded by writing
 
 	siblings map[string]*Sibling[P] // by ID
 	token    string
+	restored bool          // a process has returned its token from an earlier server
 	shared   bool          // it has had several processes
 	arrived  wake.Notifier // notified by each request
 }
@@ -61,25 +80,24 @@ type Sibling[P any] struct {
 	Process
 	State P
 
-	Pending int       // its requests in progress
-	Ended   time.Time // when the last one has ended
-	Aborted bool      // the process did not await the response to that one
+	Aborted bool // the process did not await the response to its last request
 
+	pending      int       // its requests in progress
+	ended        time.Time // when the last one has ended
 	served, left bool
 }
 
 // Silence returns for how long the process has had no request in progress.
 func (s Sibling[P]) Silence() time.Duration {
-	if s.Pending > 0 {
+	if s.pending > 0 {
 		return 0
 	}
-	return time.Since(s.Ended)
+	return time.Since(s.ended)
 }
 
 // A Visit is one request of a process. Its methods do not block, unless they have a context.
 type Visit[P, G any] struct {
-	IsNew bool // the group did not contain the process; immutable
-
+	isNew bool // the group did not contain the process
 	all   *Groups[P, G]
 	group *group[P, G]
 	self  *Sibling[P]
@@ -92,7 +110,7 @@ func (gs *Groups[P, G]) Enter(p Process, subject string, update func(*P)) *Visit
 			return v
 		}
 	}
-	return new(Groups[P, G]).enter(Process{}, groupKey{}, update)
+	return NewGroups[P, G](gs.options).enter(Process{}, groupKey{}, update)
 }
 
 // enter returns nil if there are too many processes.
@@ -101,21 +119,24 @@ func (gs *Groups[P, G]) enter(p Process, key groupKey, update func(*P)) *Visit[P
 	defer gs.mu.Unlock()
 	gs.sweep()
 	g := gs.groups[key]
-	v := &Visit[P, G]{IsNew: g == nil || g.siblings[p.ID] == nil, all: gs}
-	if v.IsNew && max(gs.processes, len(gs.groups)) >= processesMax {
+	v := &Visit[P, G]{isNew: g == nil || g.siblings[p.ID] == nil, all: gs}
+	if v.isNew && max(gs.processes, len(gs.groups)) >= processesMax {
 		return nil
 	}
 	if g == nil {
-		g = &group[P, G]{created: time.Now(), restored: p.Token != "", writing: make(chan struct{}, 1), siblings: map[string]*Sibling[P]{}}
+		g = &group[P, G]{created: time.Now(), writing: make(chan struct{}, 1), siblings: map[string]*Sibling[P]{}}
 		gs.groups[key] = g
 	}
-	if v.IsNew {
+	if g.token == "" { // the cluster knows the group by its former token, so that must win over a new process's
+		g.token, g.restored = cmp.Or(p.Token, p.OwnToken), p.Token != ""
+	}
+	if v.isNew {
 		gs.processes++
 		g.siblings[p.ID] = new(Sibling[P])
 	}
 	v.group, v.self = g, g.siblings[p.ID]
 	v.self.Process = p
-	v.self.Pending++
+	v.self.pending++
 	update(&v.self.State)
 	g.arrived.Broadcast()
 	return v
@@ -123,9 +144,6 @@ func (gs *Groups[P, G]) enter(p Process, key groupKey, update func(*P)) *Visit[P
 
 // sweep forgets silent processes, and then the empty groups that nothing writes for.
 func (gs *Groups[P, G]) sweep() {
-	if gs.groups == nil {
-		gs.groups = map[groupKey]*group[P, G]{}
-	}
 	if time.Since(gs.swept) < Memory {
 		return
 	}
@@ -151,10 +169,10 @@ func (gs *Groups[P, G]) remove(g *group[P, G], matches func(*Sibling[P]) bool) {
 func (v *Visit[P, G]) End(ctx context.Context, err error) {
 	v.all.mu.Lock()
 	defer v.all.mu.Unlock()
-	v.self.Pending--
-	v.self.Ended, v.self.Aborted = time.Now(), ctx.Err() != nil
+	v.self.pending--
+	v.self.ended, v.self.Aborted = time.Now(), ctx.Err() != nil
 	v.self.served = v.self.served || err == nil
-	if !v.self.served && v.self.Pending == 0 {
+	if !v.self.served && v.self.pending == 0 {
 		v.all.remove(v.group, func(s *Sibling[P]) bool { return s == v.self })
 	}
 }
@@ -166,37 +184,11 @@ func (v *Visit[P, G]) Update(update func(*P)) {
 	update(&v.self.State)
 }
 
-// Leave removes the process from its group.
+// Leave removes the process from its group. With Process.WithChildren, it also removes the children of the process.
 func (v *Visit[P, G]) Leave() {
 	v.all.mu.Lock()
 	defer v.all.mu.Unlock()
-	v.all.remove(v.group, func(s *Sibling[P]) bool { return s == v.self })
-}
-
-// HasLeft reports whether this or another request of the process has called Leave.
-func (v *Visit[P, G]) HasLeft() bool {
-	v.all.mu.Lock()
-	defer v.all.mu.Unlock()
-	return v.self.left
-}
-
-// Others returns the other processes of the group, in no particular order.
-func (v *Visit[P, G]) Others() (others []Sibling[P]) {
-	v.all.mu.Lock()
-	defer v.all.mu.Unlock()
-	for _, s := range v.group.siblings {
-		if s != v.self {
-			others = append(others, *s)
-		}
-	}
-	return others
-}
-
-// Forget removes the other processes for which gone returns true.
-func (v *Visit[P, G]) Forget(gone func(Sibling[P]) bool) {
-	v.all.mu.Lock()
-	defer v.all.mu.Unlock()
-	v.all.remove(v.group, func(s *Sibling[P]) bool { return s != v.self && gone(*s) })
+	v.all.remove(v.group, func(s *Sibling[P]) bool { return s == v.self || (v.self.WithChildren && s.Parent == v.self.ID) })
 }
 
 // Token returns the token of the group. A new process without siblings replaces it with its own. shared reports whether the process
@@ -206,25 +198,52 @@ func (v *Visit[P, G]) Token(own string) (token string, shared bool) {
 	defer v.all.mu.Unlock()
 	g := v.group
 	isAlone := len(g.siblings) == 1 && !v.self.left
-	if g.token == "" || (v.IsNew && isAlone) {
+	if g.token == "" || (v.isNew && isAlone) {
 		g.token, g.shared = own, false
 	}
 	g.shared = g.shared || !isAlone || v.self.Token != ""
 	return g.token, g.shared
 }
 
-// AwaitOther returns true as soon as another process has a request, and false at a deadline or when ctx ends.
-func (v *Visit[P, G]) AwaitOther(ctx context.Context, deadline time.Time) bool {
+// Join lets a new process learn whether the known ones are its siblings or its predecessors. It waits until one of them has a request,
+// and otherwise forgets them. At a server that has just started, it also waits for processes that are not known yet. Other new
+// processes do not end that wait, because they lack the token too.
+func (v *Visit[P, G]) Join(ctx context.Context) {
+	if !v.isNew {
+		return
+	}
+	began, deadline := time.Now(), v.all.created.Add(v.all.options.Return)
+	v.all.mu.Lock()
+	for _, s := range v.view().all() {
+		if due := s.ended.Add(v.all.options.GapMax(s)); due.After(deadline) {
+			deadline = due
+		}
+	}
+	v.all.mu.Unlock()
+	isActive := func(s Sibling[P]) bool { return s.pending > 0 || s.ended.After(began) }
+	if !v.await(ctx, deadline, func(g *Group[P, G]) bool { return v.group.token != "" && slices.ContainsFunc(g.all(), isActive) }) {
+		v.forget(func(Sibling[P]) bool { return true })
+	}
+}
+
+// AwaitRestored waits for the other processes to return, if the server has lost an earlier group. The wait ends early if suffices,
+// which may be nil, returns true for a live sibling.
+func (v *Visit[P, G]) AwaitRestored(ctx context.Context, suffices func(Sibling[P]) bool) {
+	v.await(ctx, v.group.created.Add(v.all.options.Return), func(g *Group[P, G]) bool {
+		return !v.group.restored || (suffices != nil && slices.ContainsFunc(g.Live, suffices))
+	})
+}
+
+// await returns true as soon as a condition holds, and false at a deadline or when ctx ends. It calls holds with the mutex held.
+func (v *Visit[P, G]) await(ctx context.Context, deadline time.Time, holds func(*Group[P, G]) bool) bool {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	for began := time.Now(); ; {
+	for {
 		v.all.mu.Lock()
-		arrived := v.group.arrived.Next()
+		isDone, arrived := holds(v.view()), v.group.arrived.Next()
 		v.all.mu.Unlock()
-		for _, s := range v.Others() {
-			if s.Pending > 0 || s.Ended.After(began) {
-				return true
-			}
+		if isDone {
+			return true
 		}
 		select {
 		case <-arrived:
@@ -234,21 +253,56 @@ func (v *Visit[P, G]) AwaitOther(ctx context.Context, deadline time.Time) bool {
 	}
 }
 
-// AwaitRestored waits until the group has existed for some time, if the server has lost an earlier one.
-func (v *Visit[P, G]) AwaitRestored(ctx context.Context, age time.Duration) {
-	if left := age - time.Since(v.group.created); v.group.restored && left > 0 {
-		pause.For(ctx, left)
-	}
+// A Group is the other processes of a visit's group at one moment, in no particular order.
+type Group[P, G any] struct {
+	Live    []Sibling[P]
+	Silent  []Sibling[P] // those that have exceeded Options.GapMax
+	HasLeft bool         // the visiting process is no longer in the group; see Visit.Leave
+	Written *G           // what the visits of the group remember of their writes
+
+	visit *Visit[P, G]
 }
 
-// Write calls write with the state of the group, while no other visit of the group does. So a write that is based on the result of
-// Others cannot overtake a later one.
-func (v *Visit[P, G]) Write(ctx context.Context, write func(*G) error) error {
+// WithSiblings calls do while no other visit of the group is in this method. So a write that is based on the siblings cannot
+// overtake a later one.
+func (v *Visit[P, G]) WithSiblings(ctx context.Context, do func(*Group[P, G]) error) error {
 	select {
 	case v.group.writing <- struct{}{}:
 		defer func() { <-v.group.writing }()
-		return write(&v.group.written)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	v.all.mu.Lock()
+	g := v.view()
+	v.all.mu.Unlock()
+	return do(g)
 }
+
+// Forget removes the silent processes for which gone returns true, and updates g.
+func (g *Group[P, G]) Forget(gone func(Sibling[P]) bool) { *g = *g.visit.forget(gone) }
+
+func (g *Group[P, G]) all() []Sibling[P] { return slices.Concat(g.Live, g.Silent) }
+
+func (v *Visit[P, G]) forget(gone func(Sibling[P]) bool) *Group[P, G] {
+	v.all.mu.Lock()
+	defer v.all.mu.Unlock()
+	v.all.remove(v.group, func(s *Sibling[P]) bool { return s != v.self && !v.all.isAlive(*s) && gone(*s) })
+	return v.view()
+}
+
+// view needs the mutex.
+func (v *Visit[P, G]) view() *Group[P, G] {
+	g := &Group[P, G]{HasLeft: v.self.left, Written: &v.group.written, visit: v}
+	for _, s := range v.group.siblings {
+		switch {
+		case s == v.self:
+		case v.all.isAlive(*s):
+			g.Live = append(g.Live, *s)
+		default:
+			g.Silent = append(g.Silent, *s)
+		}
+	}
+	return g
+}
+
+func (gs *Groups[P, G]) isAlive(s Sibling[P]) bool { return s.Silence() < gs.options.GapMax(s) }

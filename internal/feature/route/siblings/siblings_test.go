@@ -1,17 +1,47 @@
 package siblings
 
 import (
+	"cmp"
 	"errors"
 	"net/url"
+	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
+var testOptions = Options[int]{GapMax: func(Sibling[int]) time.Duration { return 5 * time.Second }, Return: time.Second}
+
+// After a restart of the server, two new processes and an old one arrive in each order.
+func TestGroups_AFormerTokenWins(t *testing.T) {
+	for _, old := range []Process{{ID: "old", Token: "former"}, {ID: "old", OwnToken: "former"}} {
+		for position := range 3 {
+			synctest.Test(t, func(t *testing.T) {
+				groups := NewGroups[int, int](testOptions)
+				var requests sync.WaitGroup
+				for _, p := range slices.Insert([]Process{{ID: "a"}, {ID: "b"}}, position, old) {
+					requests.Go(func() {
+						v := groups.Enter(p, "", func(*int) {})
+						defer v.End(t.Context(), nil)
+						v.Join(t.Context())
+						v.AwaitRestored(t.Context(), nil)
+						if token, _ := v.Token(cmp.Or(p.Token, p.OwnToken, p.ID)); token != "former" {
+							t.Errorf("with %+v at position %d, %s has the token %q", old, position, p.ID, token)
+						}
+					})
+					time.Sleep(testOptions.Return / 4)
+				}
+				requests.Wait()
+			})
+		}
+	}
+}
+
 func TestGroups_ForgetSilentAndRejectedProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var groups Groups[int, int]
+		groups := NewGroups[int, int](testOptions)
 		request := func(id, subject string, err error) {
 			groups.Enter(Process{ID: id}, subject, func(*int) {}).End(t.Context(), err)
 		}
