@@ -25,6 +25,10 @@ type Instance struct {
 // RegisterOptions configures [Client.Register]. A nil pointer selects the defaults.
 type RegisterOptions struct {
 	TTL time.Duration // time without a heartbeat after which the instance is silent; default 10 s
+
+	// Health, if not nil, is called every second, with a timeout of 1.5 s. The instance gets traffic after two consecutive
+	// successes, and loses it after two consecutive failures.
+	Health func(context.Context) error
 }
 
 // Registration is a registered instance.
@@ -51,8 +55,13 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 		return nil, err
 	}
 	defer end()
+	var monitor registrar.Monitor
+	if o.Health != nil {
+		monitor = registrar.MonitorOfFunc(o.Health)
+	}
 	r := &Registration{agent: registrar.Start(c.conn, registrar.Options{
 		Registration: wanted, Logf: logAt(slog.LevelInfo), KeepTrying: true,
+		MonitorOf: func(string) registrar.Monitor { return monitor },
 		Rejected: func(err error) {
 			err = withGrant(err, permission.ReadWrite, services.Subject(service))
 			slog.Error("kvorum: the registration was rejected; retrying", "service", service, "id", wanted.ID, "error", err)
@@ -71,7 +80,8 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 	return r, nil
 }
 
-// SetHealth takes the instance out of traffic, with err as the reason. A nil error returns it to traffic.
+// SetHealth takes the instance out of traffic, with err as the reason. A nil error returns it to traffic, unless
+// [RegisterOptions.Health] fails.
 func (r *Registration) SetHealth(err error) { r.agent.SetHealth(err) }
 
 // Close removes the instance. After an error, it expires instead.

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/cli/clientcmd/child"
+	"github.com/kvorum/kvorum/internal/feature/services/registrar"
 )
 
 // This file probes the health of a service by HTTP, TCP, gRPC or a command.
@@ -164,40 +165,9 @@ type Monitor struct {
 	FailAfter, PassAfter int // consecutive results that change the verdict
 }
 
-// causeInterval is the least time between two reports of a failure, each of which creates a revision.
-const causeInterval = 5 * time.Second
-
-// Run calls report with nil when the checks begin to pass, and with an error when they begin to fail or the cause
-// has changed, until ctx ends. At the start, they count as failing.
+// Run runs the checks until ctx ends, and reports each change of their verdict.
 func (m Monitor) Run(ctx context.Context, report func(error)) {
-	passing, contrary := false, 0
-	var reason string
-	var reported time.Time
-	ticker := time.NewTicker(m.Interval)
-	defer ticker.Stop()
-	for {
-		err := m.runAll(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if contrary++; (err == nil) == passing {
-			contrary = 0
-		}
-		switch {
-		case !passing && contrary >= m.PassAfter:
-			passing, contrary = true, 0
-			report(nil)
-		case passing && contrary >= m.FailAfter,
-			!passing && err != nil && err.Error() != reason && time.Since(reported) >= causeInterval:
-			passing, contrary, reason, reported = false, 0, err.Error(), time.Now()
-			report(err)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-	}
+	registrar.Checker{Check: m.runAll, Interval: m.Interval, FailAfter: m.FailAfter, PassAfter: m.PassAfter}.Run(ctx, report)
 }
 
 // runAll runs the checks concurrently, and returns the error of the first one that fails.

@@ -92,10 +92,10 @@ An instance without an address reports that a machine or a job is alive, and its
 		"header of HTTP and gRPC checks, such as 'Host: shop.example'; can be repeated")
 	flags.BoolVar(&f.checkOptions.Redirects, "check-redirects", true,
 		"follow redirects on the same host; with false, any redirect passes")
-	flags.DurationVar(&f.monitor.Interval, "check-interval", time.Second, "time between checks")
-	flags.DurationVar(&f.monitor.Timeout, "check-timeout", 1500*time.Millisecond, "timeout of a check")
-	flags.IntVar(&f.monitor.FailAfter, "fail-after", 2, "consecutive failures that take the instance out of traffic")
-	flags.IntVar(&f.monitor.PassAfter, "pass-after", 2, "consecutive successes that give it traffic")
+	flags.DurationVar(&f.monitor.Interval, "check-interval", registrar.CheckInterval, "time between checks")
+	flags.DurationVar(&f.monitor.Timeout, "check-timeout", registrar.CheckTimeout, "timeout of a check")
+	flags.IntVar(&f.monitor.FailAfter, "fail-after", registrar.FailAfter, "consecutive failures that take the instance out of traffic")
+	flags.IntVar(&f.monitor.PassAfter, "pass-after", registrar.PassAfter, "consecutive successes that give it traffic")
 	flags.DurationVar(&f.drainWait, "drain-wait", services.DNSTTL+2*time.Second,
 		"time between removing the instance from traffic and stopping the command")
 	flags.DurationVar(&f.stopTimeout, "stop-timeout", 30*time.Second, "time after which a stopping command is killed")

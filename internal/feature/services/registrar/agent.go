@@ -69,7 +69,8 @@ type Agent struct {
 	mu struct {
 		sync.Mutex
 		base     *services.Registration // nil until the address is known
-		failing  string
+		failing  string                 // according to the monitor
+		declared string                 // by SetHealth
 		stopping bool
 		status   services.Status // according to the last heartbeat
 		offered  bool            // a heartbeat that may have given it traffic has had no response
@@ -122,7 +123,7 @@ func (a *Agent) announce(ctx context.Context, r services.Registration) (stopChec
 	ctx, cancel := context.WithCancel(ctx)
 	var checks sync.WaitGroup
 	if monitor != nil {
-		checks.Go(func() { monitor(ctx, a.SetHealth) })
+		checks.Go(func() { monitor(ctx, func(err error) { a.update(func() { a.mu.failing = reasonOf(err) }) }) })
 	}
 	return func() { cancel(); checks.Wait() }
 }
@@ -182,14 +183,16 @@ func (a *Agent) update(change func()) {
 	wake.Up(a.reelect)
 }
 
-// SetHealth takes the instance out of traffic, or returns it if err is nil.
+// SetHealth takes the instance out of traffic, whatever its monitor reports. A nil error undoes that.
 func (a *Agent) SetHealth(err error) {
-	a.update(func() {
-		a.mu.failing = ""
-		if err != nil {
-			a.mu.failing = cmp.Or(services.Line(err.Error()), "unhealthy")
-		}
-	})
+	a.update(func() { a.mu.declared = reasonOf(err) })
+}
+
+func reasonOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return cmp.Or(services.Line(err.Error()), "unhealthy")
 }
 
 // Withdraw takes the instance out of traffic for good. The channel delivers when its clients have had time to notice.
@@ -230,7 +233,7 @@ func (a *Agent) Registration() (services.Registration, bool) {
 		return services.Registration{}, false
 	}
 	r := *a.mu.base
-	r.Failing = a.mu.failing
+	r.Failing = cmp.Or(a.mu.declared, a.mu.failing)
 	if a.mu.stopping {
 		r.Failing = services.Stopping
 	}
@@ -352,7 +355,7 @@ func (a *Agent) logRejection(line string, err error) {
 func (a *Agent) isFailing() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.mu.failing != "" || a.mu.stopping
+	return a.mu.failing != "" || a.mu.declared != "" || a.mu.stopping
 }
 
 func (a *Agent) retriesRejection() bool { return a.options.KeepTrying && a.tried.Err() != nil }
