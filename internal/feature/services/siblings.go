@@ -1,7 +1,7 @@
 package services
 
 import (
-	"reflect"
+	"crypto/sha256"
 	"slices"
 	"time"
 
@@ -23,10 +23,10 @@ type registrant struct {
 
 // sentHeartbeat is the last heartbeat that was sent for a group.
 type sentHeartbeat struct {
-	registration Registration
-	result       any
-	by           string // the ID of the process
-	at           time.Time
+	digest [sha256.Size]byte // of the record
+	result any
+	by     string // the ID of the process
+	at     time.Time
 }
 
 func newRegistrants() registrants {
@@ -65,14 +65,15 @@ func (rs registrants) heartbeat(r *route.Request, reg *Registration, send func(*
 			}
 		}
 		// The heartbeats of a group run one at a time, so their cost must not grow with the number of processes.
-		if sent.by != p.ID && time.Since(sent.at) < reg.TTL/10 && reflect.DeepEqual(sent.registration, combined) {
+		digest := sha256.Sum256(encode(combined.record()))
+		if sent.by != p.ID && time.Since(sent.at) < reg.TTL/10 && sent.digest == digest {
 			result = sent.result
 			return nil
 		}
 		began := time.Now()
 		*sent = sentHeartbeat{}
 		if result, err = send(&combined); err == nil {
-			*sent = sentHeartbeat{combined, result, p.ID, began}
+			*sent = sentHeartbeat{digest, result, p.ID, began}
 		}
 		return err
 	})
