@@ -134,6 +134,29 @@ export interface FollowOptions {
 export interface RegisterOptions {
   /** The tags of the instance. */
   tags?: readonly string[];
+  /** The instance's share of the traffic, from 1 to 65535. Default: 100. */
+  weight?: number;
+  /** Texts for the service's clients. */
+  meta?: Readonly<Record<string, string>>;
+  /**
+   * Runs every second, and may be asynchronous. It fails if it throws, returns `false`, or takes 1.5 s. The instance gets traffic
+   * once it passes. Afterwards, two consecutive results change that.
+   */
+  health?: () => unknown;
+}
+
+/** A registered instance. */
+export interface Registration extends AsyncDisposable {
+  /**
+   * Withdraws the instance, unless another process has registered it too. Await it before the program stops serving. A failure is
+   * logged, and the instance then expires.
+   */
+  close(): Promise<void>;
+}
+
+export interface ResolveOptions extends Abortable {
+  /** Only the instances that have all these tags. */
+  tags?: readonly string[];
 }
 
 /** A successful response. */
@@ -222,18 +245,18 @@ export class Client implements AsyncDisposable {
   follow(prefix: string, machine: string, cache: string, apply: Apply, health?: () => unknown, options?: FollowOptions): Promise<void>;
 
   /**
-   * Keeps an instance with the address `HOST:PORT` registered until {@link close}. If several processes of one host register it,
-   * the last one withdraws it.
+   * Keeps an instance with the address `HOST:PORT` registered until the result or the client is closed. If several processes of one
+   * host register it, the last one withdraws it.
    */
-  register(service: string, instance: string, addr: string, options?: RegisterOptions): void;
+  register(service: string, instance: string, addr: string, options?: RegisterOptions): Registration;
 
   /**
    * Returns the addresses of a service's healthy instances, or the last known ones during an outage.
    *
-   * Only the first call for a service waits or fails. The client then keeps the list current until {@link close}, which
-   * does not keep the process running.
+   * Only the first call for a service and its tags waits or fails. The client then keeps the list current until {@link close},
+   * which does not keep the process running.
    */
-  resolve(service: string, options?: Abortable): Promise<string[]>;
+  resolve(service: string, options?: ResolveOptions): Promise<string[]>;
 
   /**
    * Waits for a lock, holds it while `action` runs, and returns the result of that. Pass the fence to {@link put}.

@@ -24,8 +24,8 @@ const SIGNATURES = {
   enqueue: { parameters: ['queue', 'job'], options: ['delay', 'attempts', 'id', 'signal'] },
   enqueueAll: { parameters: ['queue', 'jobs'] },
   follow: { parameters: ['prefix', 'machine', 'cache', 'apply', 'health'], options: ['tags'] },
-  register: { parameters: ['service', 'instance', 'addr'], options: ['tags'] },
-  resolve: { parameters: ['service'], options: ['signal'] },
+  register: { parameters: ['service', 'instance', 'addr'], options: ['tags', 'weight', 'meta', 'health'] },
+  resolve: { parameters: ['service'], options: ['tags', 'signal'] },
   lock: { parameters: ['name', 'action'], options: ['ttl', 'wait', 'minHold', 'signal'] },
   campaign: { parameters: ['name', 'value', 'action'], options: ['ttl', 'wait', 'minHold', 'signal'] },
   leader: { parameters: ['name'], options: ['signal'] },
@@ -137,9 +137,36 @@ function machineTags(options) {
 function instanceTags(options) {
   const tags = tagsOf(options, 64);
   for (const tag of tags) {
-    if (!/^\P{Cc}+$/u.test(tag) || Buffer.byteLength(tag) > 1024) throw invalid('tag', tag, 'use one line of 1 to 1024 bytes');
+    if (!tag || !isLine(tag)) throw invalid('tag', tag, 'use one line of 1 to 1024 bytes');
   }
   return tags;
+}
+
+/** @param {number | undefined} weight */
+function checkWeight(weight) {
+  if (weight === undefined) return;
+  if (!Number.isInteger(weight) || weight < 1 || weight > 65535) throw invalid('weight', weight, 'use a whole number from 1 to 65535');
+}
+
+/**
+ * Returns the metadata of an instance as KEY=VALUE.
+ * @param {Readonly<Record<string, string>>} meta
+ */
+function metaPairs(meta = {}) {
+  if (Object.prototype.toString.call(meta) !== '[object Object]' || Object.values(meta).some(value => typeof value !== 'string')) {
+    throw new TypeError("the option meta must be an object of strings, as in { meta: { version: '2' } }");
+  }
+  if (Object.keys(meta).length > 64) throw new RangeError('meta must have at most 64 keys');
+  return Object.entries(meta).map(([key, value]) => {
+    if (!key || key.includes('=') || !isLine(key)) throw invalid('key of meta', key, "use one line of 1 to 1024 bytes, without '='");
+    if (!isLine(value)) throw invalid('value of meta', value, 'use one line of at most 1024 bytes');
+    return `${key}=${value}`;
+  });
+}
+
+/** @param {string} text */
+function isLine(text) {
+  return !/\p{Cc}/u.test(text) && Buffer.byteLength(text) <= 1024;
 }
 
 /**
@@ -188,6 +215,8 @@ module.exports = {
   checkQueue,
   checkTTL,
   checkWait,
+  checkWeight,
   instanceTags,
   machineTags,
+  metaPairs,
 };

@@ -1,7 +1,19 @@
 'use strict';
 
 /** @import * as api from '../index.js' */
-const { checkAddress, checkCall, checkFolder, checkLabel, checkMachine, checkQueue, checkTTL, instanceTags, machineTags } = require('./arguments.js');
+const {
+  checkAddress,
+  checkCall,
+  checkFolder,
+  checkLabel,
+  checkMachine,
+  checkQueue,
+  checkTTL,
+  checkWeight,
+  instanceTags,
+  machineTags,
+  metaPairs,
+} = require('./arguments.js');
 const { enqueueAll } = require('./batch.js');
 const { crypto } = require('./builtins.js');
 const { awaited } = require('./callback.js');
@@ -10,11 +22,11 @@ const { ConflictError, RejectedError } = require('./errors.js');
 const { folderOf } = require('./folder.js');
 const { Follower } = require('./follower.js');
 const { withLock } = require('./lock.js');
-const { Participant } = require('./process.js');
+const { Registration } = require('./registration.js');
 const { Resolver } = require('./resolver.js');
 const { Subscriber } = require('./subscriber.js');
 const { Tasks } = require('./tasks.js');
-const { BRIEF_RETRY, RETRY, TTL } = require('./timing.js');
+const { RETRY, TTL } = require('./timing.js');
 const { Transport, checkData, pathOf, textOf } = require('./transport.js');
 const { Worker } = require('./worker.js');
 
@@ -153,20 +165,17 @@ class Client {
     checkLabel('service', service);
     checkLabel('instance', instance);
     checkAddress(addr);
-    const query = { addr, ttl: TTL, tag: instanceTags(options) };
-    const path = pathOf('services', service, instance);
-    const participant = new Participant();
-    const heartbeat = async () => {
-      participant.remember(await this.#transport.send('PUT', path, query, { headers: participant.headers(), retryFor: BRIEF_RETRY }));
-    };
-    const last = () => this.#transport.sendFinal('DELETE', path, {}, { headers: participant.headers() });
-    this.#tasks.repeat(`the registration of ${path}`, heartbeat, { interval: TTL / 3, last });
+    const { weight, meta, health } = options ?? {};
+    checkWeight(weight);
+    const query = { addr, tag: instanceTags(options), weight, meta: metaPairs(meta) };
+    const check = health === undefined ? undefined : awaited('health', health);
+    return new Registration(this.#transport, this.#tasks, pathOf('services', service, instance), query, check);
   }
 
   /** @type {api.Client['resolve']} */
-  async resolve(service, { signal } = {}) {
+  async resolve(service, options = {}) {
     checkCall('resolve', arguments);
-    return this.#resolver.resolve(service, signal);
+    return this.#resolver.resolve({ service, tags: [...new Set(instanceTags(options))].sort() }, options.signal);
   }
 
   /** @type {api.Client['lock']} */

@@ -10,6 +10,7 @@ from ._errors import BusyError, ClosedError, ConflictError, Error, LostError, Re
 from ._folder import Folder
 from ._keys import Entry
 from ._lock import Lock
+from ._registration import Registration
 from ._transport import Response
 from ._worker import Claim
 
@@ -27,6 +28,7 @@ __all__ = [
     "Job",
     "Lock",
     "LostError",
+    "Registration",
     "RejectedError",
     "Response",
     "UnavailableError",

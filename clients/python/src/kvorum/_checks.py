@@ -5,7 +5,7 @@ They accept everything that the server accepts.
 
 import ipaddress
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 _LABEL = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _HOST_LABEL = "[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
@@ -87,9 +87,32 @@ def machine_tags(tags: Iterable[str]) -> list[str]:
 def instance_tags(tags: Iterable[str]) -> list[str]:
     listed = _list(tags, 64)
     for tag in listed:
-        is_line = re.fullmatch(f"[^{_CONTROL}]+", tag) and len(tag.encode()) <= 1024
-        _require(is_line, "tag", tag, "use one line of 1 to 1024 bytes")
+        _require(tag and _is_line(tag), "tag", tag, "use one line of 1 to 1024 bytes")
     return listed
+
+
+def check_weight(weight: int) -> int:
+    if not isinstance(weight, int | float):
+        raise TypeError(f"the weight must be a number, not {type(weight).__name__}")
+    _require(1 <= weight <= 65535 and weight == int(weight), "weight", weight, "use a whole number from 1 to 65535")
+    return int(weight)
+
+
+def meta_pairs(meta: Mapping[str, str]) -> list[str]:
+    """Return the metadata of an instance as KEY=VALUE."""
+    if not isinstance(meta, Mapping):
+        raise TypeError(f"meta must be a dict, not {type(meta).__name__}")
+    if len(meta) > 64:
+        raise ValueError(f"meta has {len(meta)} keys, but the limit is 64")
+    pairs = [(_text("key of meta", key), _text("value of meta", value)) for key, value in meta.items()]
+    for key, value in pairs:
+        _require(key and "=" not in key and _is_line(key), "key of meta", key, "use one line of 1 to 1024 bytes, without '='")
+        _require(_is_line(value), "value of meta", value, "use one line of at most 1024 bytes")
+    return [f"{key}={value}" for key, value in pairs]
+
+
+def _is_line(text: str) -> bool:
+    return not re.search(f"[{_CONTROL}]", text) and len(text.encode()) <= 1024
 
 
 def _list(tags: Iterable[str], most: int) -> list[str]:

@@ -3,7 +3,7 @@ import os
 import ssl
 import threading
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from functools import partial
 from types import TracebackType
@@ -17,8 +17,8 @@ from ._folder import Folder, folder_of
 from ._follower import Follower
 from ._keys import Entry
 from ._lock import Holding, Lock, LockRequest, hold_lock
-from ._registration import Registration
-from ._resolver import Resolver
+from ._registration import WEIGHT, Registration
+from ._resolver import Resolver, Selection
 from ._subscriber import Subscriber
 from ._tasks import Tasks
 from ._timing import RETRY, TTL
@@ -185,24 +185,55 @@ class Client:
         apply, health, tags = blocking("apply", apply), blocking("health", health), _checks.machine_tags(tags)
         return Follower(self._transport, self._tasks, prefix, machine, os.path.abspath(cache), apply, health, tags)
 
-    def register(self, service: str, instance: str, addr: str, *, tags: Iterable[str] = ()) -> None:
-        """Keep an instance with the address HOST:PORT registered until close(). Return at once.
+    def register(
+        self,
+        service: str,
+        instance: str,
+        addr: str,
+        *,
+        tags: Iterable[str] = (),
+        weight: int = WEIGHT,
+        meta: Mapping[str, str] | None = None,
+        health: Callable[[], object] | None = None,
+    ) -> Registration:
+        """Keep an instance with the address HOST:PORT registered until the result or the client is closed. Return at once.
 
         Several processes of a machine may register the same instance, which the last one then withdraws. The names consist of
         lowercase letters, digits and hyphens. An invalid argument raises ValueError.
+
+        Args:
+            weight: The instance's share of the traffic, from 1 to 65535.
+            meta: Texts for the service's clients.
+            health: Runs every second on a background thread. It fails if it raises an exception, returns False, or takes 1.5 s.
+                The instance gets traffic once it passes. Afterwards, two consecutive results change that.
         """
+        return self._registration(service, instance, addr, tags, weight, meta, health)._start()
+
+    def _registration(
+        self,
+        service: str,
+        instance: str,
+        addr: str,
+        tags: Iterable[str],
+        weight: int,
+        meta: Mapping[str, str] | None,
+        health: Callable[[], object] | None,
+    ) -> Registration:
         _checks.check_label("service", service)
         _checks.check_label("instance", instance)
         if addr is not None:
             _checks.check_address(addr)
-        Registration(self._transport, service, instance, addr, _checks.instance_tags(tags)).start(self._tasks)
+        pairs = None if meta is None else _checks.meta_pairs(meta)
+        query = {"addr": addr, "tag": _checks.instance_tags(tags), "weight": _checks.check_weight(weight), "meta": pairs}
+        check = None if health is None else blocking("health", health)
+        return Registration(self._transport, self._tasks, service, instance, query, check)
 
-    def resolve(self, service: str) -> list[str]:
-        """Return the addresses of a service's healthy instances, or the last known ones during an outage.
+    def resolve(self, service: str, *, tags: Iterable[str] = ()) -> list[str]:
+        """Return the addresses of a service's healthy instances that have all the tags, or the last known ones during an outage.
 
-        Only the first call for a service waits or fails. A thread then keeps the list current until close().
+        Only the first call for a service and its tags waits or fails. A thread then keeps the list current until close().
         """
-        return self._resolver.resolve(service)
+        return self._resolver.resolve(Selection.of(service, tags))
 
     def lock(self, name: str, *, ttl: int = TTL, wait: float | None = None, min_hold: float = 0) -> AbstractContextManager[Lock]:
         """Return a context manager that waits for a lock, renews it, and releases it.

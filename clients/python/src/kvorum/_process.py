@@ -43,8 +43,12 @@ class Sibling:
         """Return False in a child unless the server knows siblings. An earlier version would withdraw the parent too."""
         return self._parent != os.getppid() or "group" in self._fields
 
-    def headers(self) -> dict[str, str]:
-        return {"Kvorum-Process": urlencode({**self._fields, "name": process_name()}, errors="replace")}
+    @property
+    def id(self) -> str:
+        return self._fields["id"]
+
+    def headers(self, **fields: object) -> dict[str, str]:
+        return {"Kvorum-Process": urlencode({**self._fields, **fields, "name": process_name()}, errors="replace")}
 
     def note(self, response: Response) -> None:
         if token := response.headers["Kvorum-Group"]:

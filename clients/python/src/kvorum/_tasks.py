@@ -48,6 +48,7 @@ class Tasks:
     def __init__(self) -> None:
         self.closing = threading.Event()  # a forked child replaces it
         self.crashed = False  # the client closes because the application has failed
+        self.is_exiting = False  # the client closes because the process ends, and not at the application's request
         self.last_fork = -float("inf")  # the time.monotonic() at which this process has last forked
         self.pid = os.getpid()
         self.parent: int | None = None  # the process from which this one has inherited the client
@@ -184,6 +185,7 @@ def _close_inherited() -> None:
     """A child has not asked for the tasks that it inherits, so it need not close their client."""
     for tasks in _snapshot():
         if tasks.parent is not None:
+            tasks.is_exiting = True
             tasks.close()
 
 

@@ -1,11 +1,11 @@
-"""The client for asyncio. It runs a kvorum.Client on threads of its own, so a blocked event loop stops no renewal."""
+"""The client for asyncio. It runs a kvorum.Client on threads of its own, so a blocked event loop loses no lock or claim."""
 
 import asyncio
 import inspect
 import os
 import ssl
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncContextDecorator, asynccontextmanager, suppress
 from contextvars import Context
@@ -13,19 +13,21 @@ from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar, overload
 
-from . import _checks, _client
+from . import _checks, _client, _registration
 from ._batch import Enqueued, Job
 from ._callbacks import check_callback
 from ._errors import ClosedError, LostError
 from ._folder import Folder
 from ._keys import Entry
 from ._lock import Blocks, Lock, LockRequest
+from ._registration import WEIGHT
+from ._resolver import Selection
 from ._tasks import Tasks, log
 from ._timing import RETRY, TTL
 from ._transport import Response, cancellation
 from ._worker import Claim
 
-__all__ = ["Client"]
+__all__ = ["Client", "Registration"]
 
 _T = TypeVar("_T")
 
@@ -118,15 +120,29 @@ class Client:
         follower = self._client._follower(prefix, machine, cache, applying, checking, tags)
         await _on_thread(partial(follower.start, resumes=False))
 
-    def register(self, service: str, instance: str, addr: str, *, tags: Iterable[str] = ()) -> Awaitable[None]:
-        """Keep an instance registered until close(). It returns at once, so awaiting it is optional."""
-        self._client.register(service, instance, addr, tags=tags)
-        return _Done()
+    def register(
+        self,
+        service: str,
+        instance: str,
+        addr: str,
+        *,
+        tags: Iterable[str] = (),
+        weight: int = WEIGHT,
+        meta: Mapping[str, str] | None = None,
+        health: Callable[[], object] | None = None,
+    ) -> "Registration":
+        """Keep an instance registered until the result or the client is closed. It returns at once, so awaiting it is optional.
 
-    async def resolve(self, service: str) -> list[str]:
-        """Return the addresses of a service's healthy instances. Only the first call for a service waits."""
-        known = self._client._resolver.known(service)
-        return await self._request(partial(self._client.resolve, service)) if known is None else known
+        While the event loop is blocked, health times out. Without health, the heartbeats stop, and the instance becomes silent.
+        """
+        checking = None if health is None else _OnLoop(self._tasks, "health", health)
+        return Registration(self._client._registration(service, instance, addr, tags, weight, meta, checking))
+
+    async def resolve(self, service: str, *, tags: Iterable[str] = ()) -> list[str]:
+        """Return the addresses of a service's healthy instances that have all the tags. Only the first such call waits."""
+        resolver, selection = self._client._resolver, Selection.of(service, tags)
+        known = resolver.known(selection)
+        return await self._request(partial(resolver.resolve, selection)) if known is None else known
 
     def lock(
         self, name: str, *, ttl: int = TTL, wait: float | None = None, min_hold: float = 0
@@ -176,6 +192,50 @@ class Client:
             return await asyncio.wrap_future(self._pools[os.getpid()].submit(context.run, send))
         finally:
             cancelled.set()  # a repetition could otherwise overwrite a later write
+
+
+class Registration:
+    """A kvorum.Registration for asyncio. With "async with", it closes at the end of its block."""
+
+    def __init__(self, registration: _registration.Registration) -> None:
+        try:
+            probe = _LoopProbe(asyncio.get_running_loop())
+        except RuntimeError:  # the program registers before it starts its loop
+            self._registration = registration._start()
+        else:
+            self._registration = registration._start(resumes=False, may_beat=probe.is_responsive)
+
+    async def close(self) -> None:
+        """Withdraw the instance, unless another process has registered it too. Call it before the program stops serving."""
+        await _on_thread(self._registration.close)
+
+    def __await__(self) -> Generator[None, None, "Registration"]:
+        yield from ()
+        return self
+
+    async def __aenter__(self) -> "Registration":
+        return self
+
+    async def __aexit__(self, *failure: Any) -> None:
+        await self.close()
+
+
+class _LoopProbe:
+    """Lets another thread find out whether an event loop is blocked. A loop that does not run is not."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._answered: threading.Event | None = None  # of the probe in progress
+
+    def is_responsive(self) -> bool:
+        if self._answered is None:
+            self._answered = threading.Event()
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._answered.set)
+        if not self._answered.wait(_CHECK_INTERVAL) and self._loop.is_running():
+            return False
+        self._answered = None
+        return True
 
 
 class _Done:

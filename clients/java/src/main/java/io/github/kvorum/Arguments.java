@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.regex.Pattern;
 
@@ -68,11 +69,23 @@ final class Arguments {
     /** Returns a copy of the tags of an instance. */
     static List<String> instanceTags(Collection<String> tags) {
         var copy = copyTags(tags, 64);
-        for (var tag : copy) {
-            boolean isLine = !tag.isEmpty() && tag.chars().noneMatch(Character::isISOControl);
-            require(isLine && tag.getBytes(UTF_8).length <= 1024, "tag", tag, "use one line of 1 to 1024 bytes");
-        }
+        copy.forEach(tag -> require(!tag.isEmpty() && isLine(tag), "tag", tag, "use one line of 1 to 1024 bytes"));
         return copy;
+    }
+
+    static void checkWeight(int weight) {
+        require(weight >= 1 && weight <= 65535, "weight", weight, "use a number from 1 to 65535");
+    }
+
+    /** Returns the metadata of an instance as KEY=VALUE. */
+    static List<String> metaPairs(Map<String, String> meta) {
+        if (present("meta", meta).size() > 64) throw new IllegalArgumentException("meta must have at most 64 keys");
+        meta.forEach((key, value) -> {
+            boolean isName = !present("key of meta", key).isEmpty() && !key.contains("=");
+            require(isName && isLine(key), "key of meta", key, "use one line of 1 to 1024 bytes, without '='");
+            require(isLine(present("value of meta", value)), "value of meta", value, "use one line of at most 1024 bytes");
+        });
+        return meta.entrySet().stream().map(pair -> pair.getKey() + "=" + pair.getValue()).toList();
     }
 
     static void checkTtl(Duration ttl) {
@@ -99,6 +112,10 @@ final class Arguments {
     private static List<String> copyTags(Collection<String> tags, int limit) {
         if (present("tags", tags).size() > limit) throw new IllegalArgumentException("there must be at most " + limit + " tags");
         return tags.stream().map(tag -> present("tag", tag)).toList();
+    }
+
+    private static boolean isLine(String text) {
+        return text.chars().noneMatch(Character::isISOControl) && text.getBytes(UTF_8).length <= 1024;
     }
 
     private static boolean isHostName(String host) {

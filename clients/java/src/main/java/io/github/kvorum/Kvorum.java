@@ -566,15 +566,20 @@ public final class Kvorum implements AutoCloseable {
      * @param tags its tags
      */
     public void register(String service, String instance, String addr, Collection<String> tags) {
-        Arguments.checkLabel("service", service);
-        Arguments.checkLabel("instance", instance);
-        Arguments.checkAddress(addr);
-        var path = Request.pathOf("services", service, instance);
-        var query = Map.of("addr", addr, "ttl", Timing.TTL, "tag", Arguments.instanceTags(tags));
-        var participant = new Participant();
-        tasks.repeat("the registration of " + path, Timing.TTL.dividedBy(3),
-            () -> participant.remember(transport.send(participant.sign(new Request("PUT", path).with(query).retryFor(Timing.BRIEF_RETRY)))),
-            () -> transport.send(participant.sign(new Request("DELETE", path).asFinal())));
+        register(service, instance, addr, new RegisterOptions().tags(tags));
+    }
+
+    /**
+     * Keeps an instance registered as {@link #register(String, String, String)} does, until the result or the client is closed.
+     *
+     * @param service the name of the service
+     * @param instance the ID of the instance
+     * @param addr its {@code HOST:PORT}
+     * @param options its tags, weight, metadata and health check
+     * @return the registration, which can withdraw this instance alone
+     */
+    public Registration register(String service, String instance, String addr, RegisterOptions options) {
+        return new Registration(transport, service, instance, addr, Arguments.present("options", options)).start(tasks);
     }
 
     /**
@@ -587,7 +592,20 @@ public final class Kvorum implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted
      */
     public List<String> resolve(String service) throws Failure, InterruptedException {
-        return resolver.resolve(service);
+        return resolve(service, List.of());
+    }
+
+    /**
+     * Finds the healthy instances that have all of some tags, as {@link #resolve(String)} does. Each set of tags has its own list.
+     *
+     * @param service the name of the service
+     * @param tags the tags
+     * @return their addresses, or the last known ones during an outage
+     * @throws Failure if the request fails
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public List<String> resolve(String service, Collection<String> tags) throws Failure, InterruptedException {
+        return resolver.resolve(service, Arguments.instanceTags(tags));
     }
 
     /**
@@ -1146,6 +1164,82 @@ public final class Kvorum implements AutoCloseable {
          */
         public long revision() {
             return revision;
+        }
+    }
+
+    /** The options of a registration. It is immutable: each method returns a changed copy. */
+    public static final class RegisterOptions {
+        final List<String> tags;
+        final int weight;
+        final List<String> meta; // KEY=VALUE
+        final Health health; // may be null
+
+        /** Creates the defaults: the weight 100, and no tags, metadata or health check. */
+        public RegisterOptions() {
+            this(List.of(), 100, List.of(), null);
+        }
+
+        private RegisterOptions(List<String> tags, int weight, List<String> meta, Health health) {
+            this.tags = tags;
+            this.weight = weight;
+            this.meta = meta;
+            this.health = health;
+        }
+
+        /**
+         * Sets the tags, by which clients can select the instance.
+         *
+         * @param tags at most 64
+         * @return the new options
+         */
+        public RegisterOptions tags(Collection<String> tags) {
+            return new RegisterOptions(Arguments.instanceTags(tags), weight, meta, health);
+        }
+
+        /**
+         * Sets the instance's share of the traffic.
+         *
+         * @param weight from 1 to 65535
+         * @return the new options
+         */
+        public RegisterOptions weight(int weight) {
+            Arguments.checkWeight(weight);
+            return new RegisterOptions(tags, weight, meta, health);
+        }
+
+        /**
+         * Sets texts for the service's clients.
+         *
+         * @param meta at most 64
+         * @return the new options
+         */
+        public RegisterOptions meta(Map<String, String> meta) {
+            return new RegisterOptions(tags, weight, Arguments.metaPairs(meta), health);
+        }
+
+        /**
+         * Sets a health check, which runs every second on a thread of the client. The instance gets traffic once it passes.
+         * Afterwards, two consecutive results change that.
+         *
+         * @param health fails if it throws, returns false, or takes 1.5 s. The client awaits a future that it returns
+         * @return the new options
+         */
+        public RegisterOptions health(Health health) {
+            return new RegisterOptions(tags, weight, meta, Arguments.present("health check", health));
+        }
+
+        /**
+         * Sets a health check without a result, as {@link #health(Health)} does.
+         *
+         * @param health fails if it throws, or takes 1.5 s
+         * @return the new options
+         */
+        public RegisterOptions health(Action health) {
+            Arguments.present("health check", health);
+            return health(() -> {
+                health.run();
+                return true;
+            });
         }
     }
 

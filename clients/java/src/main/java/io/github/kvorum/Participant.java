@@ -7,8 +7,8 @@ import java.net.http.HttpResponse;
 import java.util.UUID;
 
 /**
- * Identifies one call of follow or register, so that the server can merge the processes of a machine that use one name. It belongs
- * to the thread of that task.
+ * Identifies one call of follow or register, so that the server can merge the processes of a machine that use one name. It is not
+ * safe for concurrent use.
  */
 final class Participant {
     private final String id = UUID.randomUUID().toString();
