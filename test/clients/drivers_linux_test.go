@@ -27,7 +27,10 @@ import (
 //	folder FOLDER                              returns the sorted words KEY=VALUE, with binary values in hexadecimal
 //	subscribe FOLDER APPLY                     prints "received FOLDER VALUE", or "none"; apply fails once for the value "once"
 //	register SERVICE ID ADDRESS TAG...         register-string passes one string instead of a list
-//	resolve SERVICE
+//	instance SERVICE ID ADDRESS WEIGHT STYLE [KEY VALUE]...  registers with metadata, and with a health check unless STYLE is none
+//	health SERVICE STATE                       sets the result of that check: good, false, throw, or hang until the next state
+//	withdraw SERVICE ID                        closes the result of instance
+//	resolve SERVICE TAG...                     returns the addresses, separated by spaces
 //	work QUEUE TTL STYLE                       prints "ran QUEUE JOB NUMBER ATTEMPT"; the job "fail" throws, and "hold" never ends
 //	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and runs until finish
 //	campaign NAME TTL WAIT VALUE               is like a lock with the style "hold"

@@ -35,6 +35,7 @@ func TestFrameworks(t *testing.T) {
 	running.Go(func() {
 		t.Run("the guide's programs", func(t *testing.T) { testGuidePrograms(t, in) })
 		t.Run("asyncio and forks", func(t *testing.T) { testPython(t, in) })
+		t.Run("stops", func(t *testing.T) { testStops(t, in, programs, express) })
 	})
 
 	s := startShops(t, in, programs, express)

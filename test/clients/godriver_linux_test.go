@@ -11,6 +11,7 @@ import (
 	"log"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -39,6 +40,10 @@ var errConflict = errors.New("the comparison has failed")
 // A goDriver implements the commands of a driver as a Go program would.
 type goDriver struct {
 	*client.Client
+
+	instances sync.Map // each registration, by SERVICE/ID
+	healths   sync.Map // the state of each service's health check
+
 	held     sync.Map // the context of each lock or job, by the name of the lock or queue
 	finished sync.Map // a channel that ends the block of each lock
 }
@@ -94,7 +99,20 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 		_, err := d.Register(ctx, args[0], client.Instance{ID: args[1], Addr: args[2], Tags: args[3:]}, nil)
 		return nil, err
 	case "resolve":
-		return d.Resolve(ctx, args[0])
+		all, err := d.Resolve(ctx, args[0], args[1:]...)
+		var addresses []string
+		for _, in := range all {
+			addresses = append(addresses, in.Addr)
+		}
+		return strings.Join(addresses, " "), err
+	case "instance":
+		return nil, d.register(ctx, args[0], client.Instance{ID: args[1], Addr: args[2]}, args[3], args[4], args[5:])
+	case "health":
+		d.healths.Store(args[0], args[1])
+		return nil, nil
+	case "withdraw":
+		r, _ := d.instances.Load(args[0] + "/" + args[1])
+		return nil, r.(*client.Registration).Close()
 	case "work":
 		return nil, d.work(ctx, args[0], seconds(args[1]))
 	case "lock":
@@ -143,6 +161,27 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 		return nil, d.Close()
 	}
 	panic("unknown command " + verb)
+}
+
+func (d *goDriver) register(ctx context.Context, service string, in client.Instance, weight, style string, meta []string) error {
+	in.Weight, _ = strconv.Atoi(weight) // the test writes valid numbers
+	in.Meta = map[string]string{}
+	for pair := range slices.Chunk(meta, 2) {
+		in.Meta[pair[0]] = pair[1]
+	}
+	var o client.RegisterOptions
+	if style != "none" {
+		o.Health = func(context.Context) error {
+			for ; ; time.Sleep(50 * time.Millisecond) {
+				if state, _ := d.healths.Load(service); state != "hang" {
+					return map[any]error{"false": errors.New(returnedFalse), "throw": errors.New("the disk\nis full")}[state]
+				}
+			}
+		}
+	}
+	r, err := d.Register(ctx, service, in, &o)
+	d.instances.Store(service+"/"+in.ID, r)
+	return err
 }
 
 func seconds(text string) time.Duration {

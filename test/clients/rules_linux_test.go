@@ -57,6 +57,12 @@ var rules = []rule{
 	{name: "a broken worker", check: checkBrokenWorker},
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
+	{name: "weight and metadata", check: checkWeightAndMeta, lastRelease: true},
+	{name: "the health of an instance", check: checkInstanceHealth},
+	{name: "a future as the health of an instance", check: checkAsynchronousHealth, except: "go", lastRelease: true},
+	{name: "withdrawing one instance", check: checkWithdrawal, lastRelease: true},
+	{name: "resolving by tag", check: checkResolveByTag, lastRelease: true},
+	{name: "one instance with two addresses", check: checkTwoAddresses},
 	{name: "stack traces", check: checkTraces, except: "go"}, // its errors have none
 	{name: "a stale cache", check: checkStaleCache, lastRelease: true},
 	{name: "an unwritable cache", check: checkCacheRetry, except: "go"},

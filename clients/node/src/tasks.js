@@ -16,7 +16,7 @@ const { CLOSE, now, pause } = require('./timing.js');
 class Tasks {
   #controller = new AbortController();
   #logger;
-  /** @type {Promise<void>[]} */ #awaited = [];
+  /** @type {Set<Promise<unknown>>} */ #awaited = new Set();
 
   /** Aborts with a ClosedError. */
   closing = this.#controller.signal;
@@ -51,8 +51,8 @@ class Tasks {
    */
   repeat(name, step, options) {
     this.closing.throwIfAborted();
-    const running = this.#run(name, step, options);
-    if (options.last) this.#awaited.push(running);
+    /** @type {Promise<unknown>} */ const running = this.#run(name, step, options).finally(() => this.#awaited.delete(running));
+    if (options.last) this.#awaited.add(running);
   }
 
   async close() {

@@ -47,6 +47,21 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         while await self.client.resolve(self.name) != ["10.0.0.1:80"]:
             await asyncio.sleep(0.05)
 
+    async def test_an_instance_does_not_pass_while_its_loop_is_blocked(self):
+        def listed():
+            return [instance["status"] for instance in read("services/" + self.name, all=True)["instances"]]
+
+        async def is_healthy():
+            return True
+
+        self.client.register(self.name, "checked", "10.0.0.1:80", health=is_healthy)
+        async with self.client.register(self.name, "plain", "10.0.0.2:80", tags=["v2"]):
+            await eventually(lambda: listed() == ["passing", "passing"])
+            until(lambda: listed() == ["failing", "silent"])
+            await eventually(lambda: listed() == ["passing", "passing"])
+            self.assertEqual(await self.client.resolve(self.name, tags=["v2"]), ["10.0.0.2:80"])
+        self.assertEqual(len(listed()), 1)
+
     async def test_a_cancelled_write_gets_no_further_attempt(self):
         attempts = asyncio.Queue()
         server = await asyncio.start_server(lambda *streams: attempts.put_nowait(streams), "127.0.0.1", 0)

@@ -58,7 +58,6 @@ class Fork(unittest.TestCase):
             until(lambda: client.resolve(name))
             if os.fork():
                 until(lambda: client.get(name))
-                client.close()
                 sys.exit()
             say("forked")
             until(lambda: config["value"] == "new" and len(client.resolve(name)) == 2)
@@ -91,6 +90,29 @@ class Fork(unittest.TestCase):
         store.put(self.prefix + "value", "new")
         self.assertEqual(self.program.wait(PATIENCE), 0)
         self.expect("current")
+
+    def test_an_explicit_close_ends_the_registrations_of_children(self):
+        for closing in ["client", "instance"]:
+            with self.subTest(closing):
+                self.run_program(f"""
+                    import threading
+                    instance = client.register(name, "one", "10.0.0.1:80")
+                    if os.fork():
+                        input()
+                        {closing}.close()
+                        say("closed")
+                        os.wait()
+                    else:
+                        until(lambda: instance._sender == os.getpid() and instance._sent > 0)
+                        say("renewed")
+                        until(lambda: threading.active_count() == 1)
+                        os._exit(1)
+                """)
+                self.expect("renewed")
+                self.proceed()
+                self.expect("closed")
+                self.assertEqual(self.program.wait(PATIENCE), 0)
+                self.assertEqual(self.instances(), 0)
 
     def test_a_change_is_not_confirmed_before_a_new_child_has_it(self):
         self.run_program("""

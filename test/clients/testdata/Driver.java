@@ -7,6 +7,7 @@ import io.github.kvorum.Folder;
 import io.github.kvorum.Job;
 import io.github.kvorum.Kvorum;
 import io.github.kvorum.LostException;
+import io.github.kvorum.Registration;
 import io.github.kvorum.RejectedException;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -15,6 +16,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
@@ -31,6 +33,8 @@ final class Driver {
     private static final String OWN_THREAD = "driver";
     private static final Map<String, Runnable> CHECKS = new ConcurrentHashMap<>();
     private static final Map<String, CountDownLatch> FINISHED = new ConcurrentHashMap<>();
+    private static final Map<String, Registration> INSTANCES = new ConcurrentHashMap<>();
+    private static final Map<String, String> HEALTHS = new ConcurrentHashMap<>();
     private static Set<Thread> initialThreads;
     private static Kvorum client;
     private static volatile Thread writer;
@@ -74,7 +78,12 @@ final class Driver {
             }
             case "subscribe" -> subscribe(args.get(0), args.get(1));
             case "register" -> client.register(args.get(0), args.get(1), args.get(2), args.subList(3, args.size()));
-            case "resolve" -> client.resolve(args.get(0));
+            case "instance" -> instance(args.get(0), args.get(1), args.get(2), args.get(3), args.get(4), args.subList(5, args.size()));
+            case "health" -> HEALTHS.put(args.get(0), args.get(1));
+            case "withdraw" -> INSTANCES.get(args.get(0) + "/" + args.get(1)).close();
+            case "resolve" -> {
+                return String.join(" ", client.resolve(args.get(0), args.subList(1, args.size())));
+            }
             case "work" -> work(args.get(0), duration(args.get(1)), args.get(2));
             case "lock" -> lock(args.get(0), lockOptions(args.get(1), args.get(2)), args.get(3));
             case "campaign" -> client.campaign(args.get(0), args.get(3), lockOptions(args.get(1), args.get(2)),
@@ -115,6 +124,21 @@ final class Driver {
             default -> throw new UnsupportedOperationException(verb);
         }
         return "";
+    }
+
+    private static void instance(String service, String name, String addr, String weight, String style, List<String> pairs) {
+        var meta = new HashMap<String, String>();
+        for (int i = 0; i < pairs.size(); i += 2) meta.put(pairs.get(i), pairs.get(i + 1));
+        var options = new Kvorum.RegisterOptions().weight(Integer.parseInt(weight)).meta(meta);
+        if (style.equals("plain")) options = options.health(() -> isServiceHealthy(service));
+        if (style.equals("future")) options = options.health(() -> late(() -> isServiceHealthy(service)));
+        INSTANCES.put(service + "/" + name, client.register(service, name, addr, options));
+    }
+
+    private static boolean isServiceHealthy(String service) throws InterruptedException {
+        while (HEALTHS.get(service).equals("hang")) Thread.sleep(50);
+        if (HEALTHS.get(service).equals("throw")) throw new IllegalStateException("the disk\nis full");
+        return !HEALTHS.get(service).equals("false");
     }
 
     private static Duration duration(String seconds) {

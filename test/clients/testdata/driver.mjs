@@ -8,6 +8,8 @@ const client = new Client(process.argv[2], process.argv[3], {
 });
 /** @type {Record<string, () => void>} */ const checks = {};
 /** @type {Record<string, (value?: unknown) => void>} */ const finishers = {};
+/** @type {Record<string, import('kvorum').Registration>} */ const instances = {};
+/** @type {Record<string, string>} */ const healths = {};
 const kinds = Object.entries({
   busy: [BusyError],
   conflict: [ConflictError],
@@ -91,7 +93,19 @@ const commands = {
   },
   register: (service, instance, addr, ...tags) => client.register(service, instance, addr, { tags }),
   'register-string': (service, instance, addr, /** @type {any} */ tags) => client.register(service, instance, addr, { tags }),
-  resolve: service => client.resolve(service),
+  instance(service, name, addr, weight, style, ...pairs) {
+    const isHealthy = async () => {
+      while (healths[service] === 'hang') await sleep(50);
+      if (healths[service] === 'throw') throw new Error('the disk\nis full');
+      return healths[service] !== 'false';
+    };
+    const meta = Object.fromEntries(pairs.flatMap((key, i) => (i % 2 ? [] : [[key, pairs[i + 1]]])));
+    const health = style === 'none' ? undefined : styled(style, isHealthy);
+    instances[`${service}/${name}`] = client.register(service, name, addr, { weight: Number(weight), meta, health });
+  },
+  health: (service, state) => (healths[service] = state),
+  withdraw: (service, name) => instances[`${service}/${name}`].close(),
+  resolve: async (service, ...tags) => (await client.resolve(service, { tags })).join(' '),
   work(queue, ttl, style) {
     const handle = styled(style, (/** @type {string} */ job, /** @type {import('kvorum').Claim} */ check) => {
       checks[queue] = check;

@@ -17,6 +17,8 @@ logging.basicConfig(format="%(levelname)s %(message)s")
 client = kvorum.Client(sys.argv[1], sys.argv[2] or None)
 checks: dict[str, Callable[[], None]] = {}
 finished: dict[str, threading.Event] = {}
+instances: dict[tuple[str, str], kvorum.Registration] = {}
+healths: dict[str, str] = {}
 KINDS = {
     kvorum.BusyError: "busy",
     kvorum.ConflictError: "conflict",
@@ -97,6 +99,19 @@ def subscribe(folder: str, style: str) -> None:
     client.subscribe(folder, styled(style, apply))
 
 
+def instance(service: str, name: str, addr: str, weight: str, style: str, *meta: str) -> None:
+    def is_healthy() -> bool:
+        while healths[service] == "hang":
+            time.sleep(0.05)
+        if healths[service] == "throw":
+            raise RuntimeError("the disk\nis full")
+        return healths[service] != "false"
+
+    health = None if style == "none" else styled(style, is_healthy)
+    pairs = dict(zip(meta[::2], meta[1::2], strict=True))
+    instances[service, name] = client.register(service, name, addr, weight=int(weight), meta=pairs, health=health)
+
+
 def work(queue: str, ttl: str, style: str) -> None:
     def handle(job: bytes, check: Any) -> None:
         checks[queue] = check
@@ -160,7 +175,10 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "subscribe": subscribe,
     "register": lambda service, instance, addr, *tags: client.register(service, instance, addr, tags=tags),
     "register-string": lambda service, instance, addr, tag: client.register(service, instance, addr, tags=tag),
-    "resolve": client.resolve,
+    "instance": instance,
+    "health": healths.__setitem__,
+    "withdraw": lambda service, name: instances[service, name].close(),
+    "resolve": lambda service, *tags: " ".join(client.resolve(service, tags=tags)),
     "work": work,
     "lock": lock,
     "campaign": campaign,

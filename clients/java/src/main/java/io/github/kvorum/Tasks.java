@@ -31,6 +31,7 @@ final class Tasks {
         checkOpen();
         var thread = daemon(name, () -> run(name, interval, step));
         thread.start();
+        interrupted.removeIf(other -> !other.isAlive());
         interrupted.add(thread);
     }
 
@@ -41,6 +42,7 @@ final class Tasks {
             if (run(name, interval, step)) failureOf(last).ifPresent(failure -> logFailure(name, failure));
         });
         thread.start();
+        awaited.removeIf(other -> !other.isAlive());
         awaited.add(thread);
     }
 
