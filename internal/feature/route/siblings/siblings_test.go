@@ -30,6 +30,7 @@ func TestGroups_AFormerTokenWins(t *testing.T) {
 						if token, _ := v.Token(cmp.Or(p.Token, p.OwnToken, p.ID)); token != "former" {
 							t.Errorf("with %+v at position %d, %s has the token %q", old, position, p.ID, token)
 						}
+						time.Sleep(testOptions.Return) // the request is a long poll
 					})
 					time.Sleep(testOptions.Return / 4)
 				}
