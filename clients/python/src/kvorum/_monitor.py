@@ -15,8 +15,8 @@ _TIMED_OUT = f"the health check has not returned within {_TIMEOUT} s"
 class Monitor:
     """Runs the health check of an instance, with the defaults of the command register.
 
-    A check cannot be interrupted, so it has a thread of its own, and the heartbeats only read the verdict. A check that hangs counts
-    as one failure for each timeout that has passed. The first result needs no confirmation.
+    A check cannot be interrupted, so it has a thread of its own, and the heartbeats only read the verdict. A check that hangs
+    counts as one failure for each timeout that has passed. The first result needs no confirmation.
     """
 
     def __init__(self, health: Callable[[], object]) -> None:

@@ -22,8 +22,8 @@ class Registration:
 
     # Each process sends its own heartbeats, and the server withdraws the instance when the last one has stopped. A forked child
     # continues them, so that a program can become a daemon. But most children only serve their parent's connections, so they stop
-    # when the parent closes explicitly. The parent tells them through shared memory, which survives a restart of the proxy. It also
-    # tells the server, so that the instance is gone when close returns.
+    # when the parent closes explicitly. The parent tells them through shared memory, which survives a restart of the proxy. It
+    # also tells the server, so that the instance is gone when close returns.
 
     def __init__(
         self,
@@ -53,9 +53,10 @@ class Registration:
         self._has_rival = False  # it has replaced another process's registration
 
     def close(self) -> None:
-        """Withdraw the instance, unless another process has registered it too. If that fails, log a warning; the instance then expires.
+        """Withdraw the instance, unless another process has registered it too. Call it before the program stops serving.
 
-        Call it before the program stops serving. It also ends the registration in the children that this process has forked.
+        It also ends the registration in the children that this process has forked. A failure is logged, and the
+        instance then expires.
         """
         try:
             self._withdraw()
@@ -99,9 +100,8 @@ class Registration:
         self._sent, self._failing = began, failing
         if (replaced := json.loads(response.body).get("replaced")) and not self._has_rival:
             self._has_rival = True
-            log.warning(
-                "%s: replaced another process's (%s); if that still runs, give each address its own instance", self._name, replaced
-            )
+            remedy = "if that still runs, give each address its own instance"
+            log.warning("%s: replaced another process's (%s); %s", self._name, replaced, remedy)
 
     def _withdraw(self) -> None:
         self._is_closed = True
