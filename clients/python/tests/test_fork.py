@@ -58,6 +58,8 @@ class Fork(unittest.TestCase):
             until(lambda: client.resolve(name))
             if os.fork():
                 until(lambda: client.get(name))
+                client._tasks.is_exiting = True  # an explicit close would end the child's registration
+                client.close()
                 sys.exit()
             say("forked")
             until(lambda: config["value"] == "new" and len(client.resolve(name)) == 2)
@@ -95,14 +97,16 @@ class Fork(unittest.TestCase):
         for closing in ["client", "instance"]:
             with self.subTest(closing):
                 self.run_program(f"""
-                    import threading
+                    import signal, threading
                     instance = client.register(name, "one", "10.0.0.1:80")
                     if os.fork():
+                        signal.alarm({PATIENCE})
                         input()
                         {closing}.close()
                         say("closed")
                         os.wait()
                     else:
+                        signal.alarm({PATIENCE})
                         until(lambda: instance._sender == os.getpid() and instance._sent > 0)
                         say("renewed")
                         until(lambda: threading.active_count() == 1)

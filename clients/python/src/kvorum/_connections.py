@@ -1,3 +1,4 @@
+import codecs
 import os
 import selectors
 import ssl
@@ -11,6 +12,9 @@ from urllib.parse import urlsplit
 from . import _green
 
 _IDLE_MAX = 16
+
+# The first connection would import this codec. A child that is forked during that import could never connect.
+codecs.lookup("idna")
 
 
 class _Idle(NamedTuple):
