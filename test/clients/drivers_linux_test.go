@@ -46,7 +46,8 @@ import (
 //	close                                      in Java, it fails if a thread remains
 //
 // APPLY, HEALTH and STYLE are the style of a callback; see callbackStyles. apply throws for the value "rejected". health returns false
-// for "sick", and 0 for "zero". With the suffix -PID, the first two concern only that process.
+// for "sick", and 0 for "zero". With the suffix -PID, the first two concern only that process. They also concern any VALUE while
+// the file rejected-VALUE or sick-VALUE exists.
 type driver struct {
 	language
 	*driverProcess

@@ -48,6 +48,7 @@ var scripts = []script{
 	{"a start with a cache", scripted.checkStarts},
 	{"a subscriber of a lost store", scripted.checkLostFolder},
 	{"a stop of a subscriber", scripted.checkSubscriberClose},
+	{"the states of a follower", scripted.checkTransitions},
 }
 
 // scripted is a driver and its server. The scripts of a language share both, and run at the same time.

@@ -22,16 +22,31 @@ const { BRIEF_RETRY, CACHE_DELAY, WAIT } = require('./timing.js');
  */
 
 /**
+ * What has become of the last content from the cluster. All libraries have these states, and test/clients their transitions.
+ *
+ * - starting: there is none yet.
+ * - applying: apply is running, for that content or for the base.
+ * - unchecked: it is in use, and the health check is due.
+ * - healthy: it is in use. A candidate is checked again after each poll, and other content is cached.
+ * - unhealthy: it is not a candidate, so it stays in use, and is checked again after each poll.
+ * - reverted: it is an unhealthy candidate, which the base has replaced at once, even without a connection.
+ * - rejected: apply has failed, and the base is in use. Unless it is a candidate, it is tried again after each poll.
+ * - interrupted: a callback has failed while the client was closing, which may be the cause.
+ * @typedef {'starting' | 'applying' | 'unchecked' | 'healthy' | 'unhealthy' | 'reverted' | 'rejected' | 'interrupted'} State
+ */
+
+/**
+ * The parameter with which a poll reports the failure of a state.
+ * @type {Partial<Record<State, string>>}
+ */
+const VERDICTS = { unhealthy: 'broken', reverted: 'broken', rejected: 'failed' };
+
+/**
  * Passes the versions of a folder to the application, and reports the results to rollouts.
  *
  * Each poll reports on the content of the previous response, and confirms it unless it names a failure. So the health
- * check runs between any change and the next poll. After a failure:
- *
- * - If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
- * - An unhealthy candidate is replaced by the base at once, even without a connection.
- * - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
- * - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
- *   rejects nor confirms the content.
+ * check runs between any change and the next poll. In the state interrupted, the last poll repeats the previous report, so that
+ * it neither rejects nor confirms the content.
  *
  * The first content comes from the cluster. The application starts from the cache only if a request fails, if the store has
  * lost the folder, or if apply rejects content that is not a candidate.
@@ -47,18 +62,14 @@ class Follower {
   #onConfigured = () => {};
   /** @type {(error: unknown) => void} */ #onRefused = () => {};
 
-  #started = false;
   #configured = false; // some content has been applied
   /** @type {Error | undefined} */ #refusal; // before that, the arguments have turned out to be invalid
   /** @type {Content | undefined} */ #cached; // what the cache had at the start, until the application has some content
   /** @type {Content | undefined} */ #base; // the last content that was applied, and was not a candidate
   /** @type {Content | undefined} */ #seen; // the content that the next poll reports on
-  #inUse = false; // of that content
-  #healthy = false;
-  /** @type {Query} */ #failure = {}; // the parameters that report it
+  /** @type {State} */ #state = 'starting'; // of that content
+  #error = ''; // the last failure of a callback, until some content is healthy
   /** @type {Query} */ #reported = {}; // by the previous poll
-  #interrupted = false; // a callback has failed while the client was closing
-  /** @type {string | undefined} */ #logged; // the last failure of a callback, until some content is healthy
   /** @type {Content | undefined} */ #good; // the last healthy content that was not a candidate
   /** @type {Content | undefined} */ #saved; // the content that the cache has, or is receiving
   #cacheFails = false;
@@ -87,16 +98,13 @@ class Follower {
       };
       this.#onRefused = reject;
       closing.addEventListener('abort', () => reject(closing.reason));
+      this.#loadCache();
       const options = { last: () => this.#withdraw(), isAbandoned: () => this.#refusal !== undefined };
       this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), options);
     });
   }
 
   async #step() {
-    if (!this.#started) {
-      this.#started = true;
-      this.#loadCache();
-    }
     try {
       await this.#adopt(await (this.#cached && !this.#seen ? this.#pollAtStart(this.#cached) : this.#poll(this.#seen)));
     } catch (error) {
@@ -151,7 +159,9 @@ class Follower {
 
   /** @param {Content | undefined} known */
   #report(known) {
-    return { ...this.#identity, ...this.#failure, version: known?.version ?? '' };
+    if (this.#state === 'interrupted') return this.#reported;
+    const verdict = VERDICTS[this.#state];
+    return { ...this.#identity, ...(verdict && { [verdict]: true, error: this.#error }), version: known?.version ?? '' };
   }
 
   /**
@@ -188,31 +198,34 @@ class Follower {
 
   /** @param {Content} content */
   async #adopt(content) {
-    if (this.#base && !this.#seen) {
+    if (this.#state === 'starting' && this.#base) {
       // The first poll only announces the process. The second has the cached version, which reveals a lost store.
       this.#seen = this.#base;
-      this.#inUse = true;
-    } else if (content.version !== this.#seen?.version || !(this.#inUse || content.candidate)) {
-      this.#seen = content;
-      this.#healthy = false;
-      this.#failure = {};
-      const failure = await failureOf(() => this.#use(content));
-      if (failure) {
-        if (failure.error instanceof UnfinishedError) this.#refuse(failure.error);
-        this.#fail('failed', failure);
-        await this.#revert();
-        if (!content.candidate) await this.#startFromCache(); // the current release follows a rejected candidate
-        return;
-      }
-      this.#inUse = true;
-      this.#base = content.candidate ? (this.#base ?? this.#cached) : content;
-      this.#cached = undefined;
-      this.#onConfigured();
+      this.#state = 'unchecked';
+    } else if (content.version !== this.#seen?.version || (this.#state === 'rejected' && !content.candidate)) {
+      await this.#change(content);
     }
   }
 
+  /** @param {Content} content */
+  async #change(content) {
+    this.#seen = content;
+    this.#state = 'applying';
+    const failure = await failureOf(() => this.#use(content));
+    if (failure) {
+      if (failure.error instanceof UnfinishedError) this.#refuse(failure.error);
+      await this.#fail('rejected', failure);
+      if (!content.candidate) await this.#startFromCache(); // the current release follows a rejected candidate
+      return;
+    }
+    this.#base = content.candidate ? (this.#base ?? this.#cached) : content;
+    this.#cached = undefined;
+    this.#state = 'unchecked';
+    this.#onConfigured();
+  }
+
   #needsCheck() {
-    return this.#inUse && (this.#seen?.candidate || !this.#healthy);
+    return this.#state === 'healthy' ? this.#seen?.candidate : this.#state === 'unchecked' || this.#state === 'unhealthy';
   }
 
   async #checkHealth() {
@@ -221,13 +234,11 @@ class Follower {
       if ((await this.#health()) === false) throw new Unhealthy();
     });
     if (failure) {
-      this.#fail('broken', failure);
-      if (this.#seen.candidate) await this.#revert();
+      await this.#fail(this.#seen.candidate ? 'reverted' : 'unhealthy', failure);
       return;
     }
-    this.#healthy = true;
-    this.#failure = {};
-    this.#logged = undefined;
+    this.#state = 'healthy';
+    this.#error = '';
     if (!this.#seen.candidate) this.#good = this.#seen;
   }
 
@@ -253,18 +264,20 @@ class Follower {
   }
 
   /**
-   * @param {'failed' | 'broken'} verdict
+   * Enters the state that follows the failure of a callback.
+   * @param {State} state
    * @param {Failure} failure
    */
-  #fail(verdict, failure) {
-    this.#interrupted = this.#tasks.closing.aborted;
-    if (failure.text !== this.#logged && !this.#interrupted) this.#tasks.warn(`rejected the configuration: ${failure.trace()}`);
-    this.#logged = failure.text;
-    this.#failure = { [verdict]: true, error: failure.text };
+  async #fail(state, failure) {
+    const isInterrupted = this.#tasks.closing.aborted;
+    if (failure.text !== this.#error && !isInterrupted) this.#tasks.warn(`rejected the configuration: ${failure.trace()}`);
+    this.#error = failure.text;
+    if (state !== 'unhealthy') await this.#revert();
+    this.#state = isInterrupted ? 'interrupted' : state;
   }
 
   async #revert() {
-    this.#inUse = false;
+    this.#state = 'applying';
     const base = this.#base;
     const failure = base && (await failureOf(() => this.#use(base)));
     if (failure) this.#tasks.warn(`cannot restore the configuration: ${failure.trace()}`);
@@ -272,7 +285,7 @@ class Follower {
 
   async #withdraw() {
     if (this.#refusal instanceof RejectedError) return; // there is no report
-    const report = this.#interrupted ? this.#reported : this.#report(this.#seen);
+    const report = this.#report(this.#seen);
     try {
       await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true }, { headers: this.#participant.headers() });
     } finally {

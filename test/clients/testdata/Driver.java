@@ -10,6 +10,7 @@ import io.github.kvorum.LostException;
 import io.github.kvorum.Registration;
 import io.github.kvorum.RejectedException;
 import java.io.BufferedReader;
+import java.io.File;
 import java.io.InputStreamReader;
 import java.net.URLDecoder;
 import java.nio.file.Path;
@@ -146,7 +147,7 @@ final class Driver {
     }
 
     private static boolean isMeant(String value, String word) {
-        return value.equals(word) || value.equals(word + "-" + ProcessHandle.current().pid());
+        return value.equals(word) || value.equals(word + "-" + ProcessHandle.current().pid()) || new File(word + "-" + value).exists();
     }
 
     private static <T> CompletableFuture<T> late(Callable<T> body) {

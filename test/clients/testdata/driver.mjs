@@ -1,4 +1,5 @@
 // The driver of ../drivers_linux_test.go: node driver.mjs URL USER
+import { existsSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { BusyError, Client, ClosedError, ConflictError, LostError, RejectedError } from 'kvorum';
@@ -60,7 +61,7 @@ function awaitFinish(name) {
 }
 
 /** @type {(value: string, word: string) => boolean} */
-const isMeant = (value, word) => value === word || value === `${word}-${process.pid}`;
+const isMeant = (value, word) => value === word || value === `${word}-${process.pid}` || existsSync(`${word}-${value}`);
 
 /** @type {Record<string, (...args: string[]) => unknown>} */
 const commands = {

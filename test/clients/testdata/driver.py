@@ -62,7 +62,7 @@ def styled(style: str, body: Callable[..., object]) -> Any:
 
 
 def is_meant(value: str, word: str) -> bool:
-    return value in (word, f"{word}-{os.getpid()}")
+    return value in (word, f"{word}-{os.getpid()}") or os.path.exists(f"{word}-{value}")
 
 
 def follow(folder: str, machine: str, apply_style: str, health_style: str, *tags: str) -> None:

@@ -1,18 +1,35 @@
-import os
 import threading
-import time
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 
 from ._cache import Cache
 from ._callbacks import UnfinishedError, is_stalled
 from ._errors import RejectedError, describe
 from ._folder import Content, Folder
-from ._process import Sibling, is_helper
+from ._forks import Forks
+from ._process import Sibling
 from ._tasks import Finished, Task, Tasks, failure_of, log
-from ._timing import BRIEF_RETRY, CACHE_DELAY, JOIN, WAIT
+from ._timing import BRIEF_RETRY, CACHE_DELAY, WAIT
 from ._transport import Transport
+
+
+class _State(Enum):
+    """What has become of the last content from the cluster. All libraries have these states, and test/clients their transitions."""
+
+    STARTING = auto()  # there is none yet
+    APPLYING = auto()  # apply is running, for that content or for the base
+    UNCHECKED = auto()  # it is in use, and the health check is due
+    HEALTHY = auto()  # it is in use. A candidate is checked again after each poll, and other content is cached
+    UNHEALTHY = auto()  # it is not a candidate, so it stays in use, and is checked again after each poll
+    REVERTED = auto()  # it is an unhealthy candidate, which the base has replaced at once, even without a connection
+    REJECTED = auto()  # apply has failed, and the base is in use. Unless it is a candidate, it is tried again after each poll
+    INTERRUPTED = auto()  # a callback has failed while the client was closing, which may be the cause
+
+
+# The parameter with which a poll reports the failure of a state.
+_VERDICTS = {_State.UNHEALTHY: "broken", _State.REVERTED: "broken", _State.REJECTED: "failed"}
 
 
 class _Unhealthy(Exception):
@@ -23,22 +40,13 @@ class Follower:
     """Passes the versions of a folder to the application, and reports the results to rollouts.
 
     Each poll reports on the content of the previous response, and confirms it unless it names a failure. So the health check runs
-    between any change and the next poll. After a failure:
-
-    - If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
-    - An unhealthy candidate is replaced by the base at once, even without a connection.
-    - Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
-    - While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither
-      rejects nor confirms the content.
+    between any change and the next poll. In the state INTERRUPTED, the last poll repeats the previous report, so that it neither
+    rejects nor confirms the content.
 
     The first content comes from the cluster. The application starts from the cache only if a request fails, if the store has lost
     the folder, or if apply rejects content that is not a candidate.
 
-    Each process of a service has a follower of its own, and the server confirms only what all of them have confirmed. A forked
-    child continues with its parent's content. The server does not know it at first, so the parent delays its own confirmation.
-
-    A helper, such as a process of a pool, leaves the health check to its parent, whose threads and children it cannot see. So it
-    stops following when the parent is gone, instead of confirming releases for a dead service.
+    Each process of a service has a follower of its own, and the server confirms only what all of them have confirmed.
     """
 
     def __init__(
@@ -64,25 +72,19 @@ class Follower:
 
         # Owned by the task's thread.
         self._sibling = Sibling()
+        self._forks = Forks(tasks, self._name)
         self._cache = Cache(cache, prefix)
         self._cached: Content | None = None  # what the cache had at the start, until the application has some content
-        self._started = False
-        self._is_helper = False
-        self._is_new_child = False  # its first poll returns at once, so that it learns whether the server knows siblings
         self._base: Content | None = None  # the last content that was applied, and was not a candidate
         self._seen: Content | None = None  # the content that the next poll reports on
-        self._in_use = False  # of that content
-        self._healthy = False
-        self._changing = False  # the application may have other content than these fields say
-        self._confirmable_at = -float("inf")  # the time.monotonic() by which the children with earlier content have polled
-        self._inherited_version = ""  # what a child reports until it has content, if it was forked during a change
-        self._failure: dict[str, object] = {}  # the parameters that report it
+        self._state = _State.STARTING  # of that content
+        self._error = ""  # the last failure of a callback, until some content is healthy
         self._reported: dict[str, object] = {}  # by the previous poll
-        self._interrupted = False  # a callback has failed while the client was closing
 
     def start(self, *, resumes: bool = True) -> None:
         """Return once a version is in use. resumes says whether the callbacks can run in a forked child."""
-        resume = self._resume if resumes else self._refuse_to_resume
+        self._cached = self._cache.load()
+        resume = self._resume if resumes else self._forks.refuse_child
         self._tasks.start(Task(self._name, self._step, last=self._withdraw, resume=resume, subject=self._name))
         while not self._configured.wait(0.1):
             if self._fatal:
@@ -95,29 +97,16 @@ class Follower:
 
     def _resume(self) -> bool:
         self._sibling.forked(self._tasks.parent)
+        self._forks.enter_child()
         self._configured = threading.Event()  # a thread of the parent may have held its lock
         self._configured.set()
-        self._started, self._is_helper = True, is_helper()
-        self._is_new_child, self._confirmable_at = True, -float("inf")
-        if not self._is_helper:
-            self._tasks.observe_exit()
-        if self._changing:
-            self._seen, self._base, self._in_use, self._failure = None, None, False, {}
-            self._inherited_version = str(self._reported.get("version", ""))
+        if self._state is _State.APPLYING:  # the application may have any content
+            self._state, self._seen, self._base = _State.STARTING, None, None
+            self._forks.version = str(self._reported.get("version", ""))
         return True
 
-    def _refuse_to_resume(self) -> bool:
-        if not is_helper():
-            log.error("%s: a forked child lacks its event loop; call follow in each process", self._name)
-        return False
-
     def _step(self) -> None:
-        if self._is_helper and os.getppid() != self._tasks.parent:
-            log.warning("%s: the parent process has ended; call follow in this one to continue", self._name)
-            raise Finished
-        if not self._started:
-            self._started = True
-            self._cached = self._cache.load()
+        self._forks.require_parent()
         try:
             self._adopt(self._poll_at_start(self._cached) if self._cached and not self._seen else self._poll(self._seen))
         except Finished:
@@ -153,13 +142,16 @@ class Follower:
         self._configured.set()
 
     def _report(self, known: Content | None) -> dict[str, object]:
-        return {**self._identity, **self._failure, "version": known.version if known else self._inherited_version}
+        if self._state is _State.INTERRUPTED:
+            return self._reported
+        failure = {_VERDICTS[self._state]: True, "error": self._error} if self._state in _VERDICTS else {}
+        return {**self._identity, **failure, "version": known.version if known else self._forks.version}
 
     def _poll(self, known: Content | None, *, waits: bool = True) -> Content:
-        if not self._failure and self._tasks.closing.wait(max(0, self._confirmable_at - time.monotonic())):
-            raise Finished
+        if self._state not in _VERDICTS:
+            self._forks.await_children()
         self._reported = self._report(known)
-        waits = waits and not self._is_new_child
+        waits = waits and not self._forks.is_unannounced
         is_idle = waits and not self._needs_check()
         query = {**self._reported, "wait": WAIT if is_idle else 1 if waits else 0}
         headers = {**self._sibling.headers(), **({"Prefer": "return=minimal"} if known else {})}
@@ -173,7 +165,7 @@ class Follower:
                 raise
             log.warning("keeping the configuration: %s", error)  # the store has lost the folder
             return kept
-        self._is_new_child = False
+        self._forks.is_unannounced = False
         self._sibling.note(response)
         return known if known and not response.body else Content.parse(response.body, self._prefix)
 
@@ -184,68 +176,63 @@ class Follower:
             raise Finished
 
     def _adopt(self, content: Content) -> None:
-        if self._base and not self._seen:
+        if self._state is _State.STARTING and self._base:
             # The first poll only announces the process. The second has the cached version, which reveals a lost store.
-            self._seen, self._in_use = self._base, True
-        elif not self._seen or content.version != self._seen.version:
-            self._failure = {}
-            self._change(content)
-        elif not (self._in_use or content.candidate):
+            self._seen, self._state = self._base, _State.UNCHECKED
+        elif not self._seen or content.version != self._seen.version or (self._state is _State.REJECTED and not content.candidate):
             self._change(content)
 
     def _change(self, content: Content) -> None:
-        self._changing = True
-        self._seen, self._healthy = content, False
+        self._state, self._seen = _State.APPLYING, content
         if (failure := failure_of(lambda: self._apply(content.folder()))) is not None:
             if isinstance(failure, UnfinishedError):
                 self._give_up(failure)
-            self._fail("failed", failure)
-            self._revert()
+            self._fail(_State.REJECTED, failure)
             if not content.candidate:  # the current release follows a rejected candidate
                 self._start_from_cache()
             return
-        self._in_use, self._failure = True, {}
         self._base = (self._base or self._cached) if content.candidate else content
         self._cached = None
-        self._changing = False
-        self._confirmable_at = self._tasks.last_fork + JOIN
+        self._state = _State.UNCHECKED
+        self._forks.note_change()
         self._configured.set()
 
     def _needs_check(self) -> bool:
-        return self._seen is not None and self._in_use and (self._seen.candidate or not self._healthy)
+        if self._state is _State.HEALTHY:
+            return self._seen is not None and self._seen.candidate
+        return self._state in (_State.UNCHECKED, _State.UNHEALTHY)
 
     def _check_health(self) -> None:
         if not self._seen or not self._needs_check():
             return
         if (failure := failure_of(self._require_health)) is not None:
-            self._fail("broken", failure)
-            if self._seen.candidate:
-                self._revert()
+            self._fail(_State.REVERTED if self._seen.candidate else _State.UNHEALTHY, failure)
             return
-        self._healthy, self._failure = True, {}
-        if not self._seen.candidate and not self._is_helper:
+        self._state, self._error = _State.HEALTHY, ""
+        if not self._seen.candidate and not self._forks.is_helper:
             self._cache.set(self._seen)
 
     def _require_health(self) -> None:
-        if not self._is_helper and self._health() is False:
+        if not self._forks.is_helper and self._health() is False:
             raise _Unhealthy
 
-    def _fail(self, verdict: str, failure: BaseException) -> None:
-        self._interrupted = self._tasks.closing.is_set()
-        is_result = isinstance(failure, _Unhealthy)
+    def _fail(self, state: _State, failure: BaseException) -> None:
+        """Enter the state that follows the failure of a callback."""
+        is_interrupted, is_result = self._tasks.closing.is_set(), isinstance(failure, _Unhealthy)
         text = "the health check returned false" if is_result else describe(failure)
-        if text != self._failure.get("error") and not self._interrupted:
+        if text != self._error and not is_interrupted:
             log.warning("rejected the configuration: %s", text, exc_info=None if is_result else failure)
-        self._failure = {verdict: True, "error": text}
+        self._error = text
+        if state is not _State.UNHEALTHY:
+            self._revert()
+        self._state = _State.INTERRUPTED if is_interrupted else state
 
     def _revert(self) -> None:
-        self._changing, self._in_use = True, False
-        base = self._base
-        if base and (failure := failure_of(lambda: self._apply(base.folder()))) is not None and not self._interrupted:
+        self._state, base = _State.APPLYING, self._base
+        if base and (failure := failure_of(lambda: self._apply(base.folder()))) is not None and not self._tasks.closing.is_set():
             log.warning("cannot restore the configuration: %s", describe(failure), exc_info=failure)
-        self._changing = False
 
     def _withdraw(self) -> None:
         if not self._tasks.crashed and not isinstance(self._fatal, RejectedError) and self._sibling.may_withdraw():
-            report = self._reported if self._interrupted else self._report(self._seen)
-            self._transport.send_final("POST", "folder", {**report, "stopping": True}, headers=self._sibling.headers())
+            report = {**self._report(self._seen), "stopping": True}
+            self._transport.send_final("POST", "folder", report, headers=self._sibling.headers())

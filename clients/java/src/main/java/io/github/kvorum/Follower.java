@@ -5,7 +5,6 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collection;
-import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
 
@@ -13,21 +12,33 @@ import java.util.UUID;
  * Passes the versions of a folder to the application, and reports the results to rollouts.
  *
  * <p>Each poll reports on the content of the previous response, and confirms it unless it names a failure. So the health check runs
- * between any change and the next poll. After a failure:
- *
- * <ul>
- *   <li>If apply has failed, the application returns to the base. Content other than a candidate is tried again after each poll.
- *   <li>An unhealthy candidate is replaced by the base at once, even without a connection.
- *   <li>Other unhealthy content stays in use, and is checked after each poll until it passes. Only then is it cached.
- *   <li>While the client closes, the stop may be the cause. The last poll then repeats the previous report, so that it neither rejects
- *       nor confirms the content.
- * </ul>
+ * between any change and the next poll. In the state INTERRUPTED, the last poll repeats the previous report, so that it neither rejects
+ * nor confirms the content.
  *
  * <p>The first content comes from the cluster. The application starts from the cache only if a request fails, if the store has lost the
  * folder, or if apply rejects content that is not a candidate.
  */
 final class Follower {
     private static final Duration HEALTH_INTERVAL = Duration.ofSeconds(1);
+
+    /** What has become of the last content from the cluster. All libraries have these states, and test/clients their transitions. */
+    private enum State {
+        STARTING(null), // there is none yet
+        APPLYING(null), // apply is running, for that content or for the base
+        UNCHECKED(null), // it is in use, and the health check is due
+        HEALTHY(null), // it is in use. A candidate is checked again after each poll, and other content is cached
+        UNHEALTHY("broken"), // it is not a candidate, so it stays in use, and is checked again after each poll
+        REVERTED("broken"), // it is an unhealthy candidate, which the base has replaced at once, even without a connection
+        REJECTED("failed"), // apply has failed, and the base is in use. Unless it is a candidate, it is tried again after each poll
+        INTERRUPTED(null); // a callback has failed while the client was closing, which may be the cause
+
+        /** The parameter with which a poll reports the failure, or null. */
+        final String verdict;
+
+        State(String verdict) {
+            this.verdict = verdict;
+        }
+    }
 
     private final Transport transport;
     private final Tasks tasks;
@@ -41,16 +52,12 @@ final class Follower {
     private volatile RejectedException refusal; // of the arguments, before any content was applied
 
     // Owned by the task's thread.
-    private boolean hasStarted;
     private Content cached; // what the cache had at the start, until the application has some content
     private Content base; // the last content that was applied, and was not a candidate
     private Content seen; // the content that the next poll reports on
-    private boolean isInUse; // of that content
-    private boolean isHealthy;
-    private Map<String, String> failure = Map.of(); // the parameters that report it
+    private State state = State.STARTING; // of that content
+    private String error = ""; // the last failure of a callback, until some content is healthy
     private Map<String, String> reported = Map.of(); // by the previous poll
-    private boolean isInterrupted; // a callback has failed while the client was closing
-    private String logged; // the last failure of a callback, until some content is healthy
     private Content unsaved; // healthy content that is still to be cached
     private boolean cacheFails;
 
@@ -69,7 +76,8 @@ final class Follower {
 
     /** Returns once a version is in use. */
     void start() throws InterruptedException {
-        Kvorum.Action withdraw = () -> transport.send(request(isInterrupted ? reported : report(seen)).with("stopping", true).asFinal());
+        loadCache();
+        Kvorum.Action withdraw = () -> transport.send(request(report(seen)).with("stopping", true).asFinal());
         tasks.repeat("the folder " + prefix, Duration.ZERO, this::step, withdraw);
         while (!configured.await(Duration.ofMillis(100))) {
             if (refusal != null) throw new IllegalArgumentException(refusal.getMessage(), refusal);
@@ -78,10 +86,6 @@ final class Follower {
     }
 
     private void step() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
-        if (!hasStarted) {
-            hasStarted = true;
-            Tasks.failureOf(this::loadCache).ifPresent(e -> Tasks.warn("starting without a cached configuration", e));
-        }
         try {
             adopt(cached != null && seen == null ? pollAtStart() : poll(seen, needsCheck() ? HEALTH_INTERVAL : Timing.WAIT));
         } catch (Kvorum.Failure | RuntimeException e) {
@@ -93,8 +97,12 @@ final class Follower {
         }
     }
 
-    private void loadCache() throws IOException {
-        if (Files.exists(cache)) cached = Content.load(cache, prefix);
+    private void loadCache() {
+        try {
+            if (Files.exists(cache)) cached = Content.load(cache, prefix);
+        } catch (IOException | RuntimeException e) {
+            Tasks.warn("starting without a cached configuration", e);
+        }
     }
 
     /**
@@ -118,9 +126,9 @@ final class Follower {
         var content = cached;
         cached = null;
         if (content == null || tasks.closing.isSet()) return;
-        var error = Tasks.failureOf(() -> apply.accept(content.folder()));
-        if (error.isPresent()) {
-            Tasks.warn("starting without a cached configuration", error.get());
+        var failure = Tasks.failureOf(() -> apply.accept(content.folder()));
+        if (failure.isPresent()) {
+            Tasks.warn("starting without a cached configuration", failure.get());
             return;
         }
         Tasks.warn("the folder " + prefix + ": starting with the cached configuration");
@@ -129,9 +137,9 @@ final class Follower {
     }
 
     private Map<String, String> report(Content known) {
-        var report = new HashMap<>(failure);
-        report.put("version", known == null ? "" : known.version());
-        return report;
+        if (state == State.INTERRUPTED) return reported;
+        var version = known == null ? "" : known.version();
+        return state.verdict == null ? Map.of("version", version) : Map.of("version", version, state.verdict, "true", "error", error);
     }
 
     private Request request(Map<String, String> report) {
@@ -159,40 +167,44 @@ final class Follower {
     }
 
     private void adopt(Content content) {
-        if (base != null && seen == null) {
+        if (state == State.STARTING && base != null) {
             // The first poll only announces the process. The second has the cached version, which reveals a lost store.
             seen = base;
-            isInUse = true;
-        } else if (seen == null || !content.version().equals(seen.version()) || !(isInUse || content.candidate())) {
-            seen = content;
-            isHealthy = false;
-            failure = Map.of();
-            if (!succeeds(() -> apply.accept(content.folder()), "failed")) {
-                revert();
-                if (!content.candidate()) startFromCache(); // the current release follows a rejected candidate
-                return;
-            }
-            isInUse = true;
-            if (!content.candidate()) base = content;
-            else if (base == null) base = cached;
-            cached = null;
-            configured.set();
+            state = State.UNCHECKED;
+        } else if (seen == null || !content.version().equals(seen.version()) || (state == State.REJECTED && !content.candidate())) {
+            change(content);
         }
     }
 
+    private void change(Content content) {
+        seen = content;
+        state = State.APPLYING;
+        var failure = Tasks.failureOf(() -> apply.accept(content.folder()));
+        if (failure.isPresent()) {
+            fail(State.REJECTED, failure.get());
+            if (!content.candidate()) startFromCache(); // the current release follows a rejected candidate
+            return;
+        }
+        if (!content.candidate()) base = content;
+        else if (base == null) base = cached;
+        cached = null;
+        state = State.UNCHECKED;
+        configured.set();
+    }
+
     private boolean needsCheck() {
-        return isInUse && (seen.candidate() || !isHealthy);
+        return state == State.HEALTHY ? seen.candidate() : state == State.UNCHECKED || state == State.UNHEALTHY;
     }
 
     private void checkHealth() {
         if (!needsCheck()) return;
-        if (!succeeds(this::requireHealth, "broken")) {
-            if (seen.candidate()) revert();
+        var failure = Tasks.failureOf(this::requireHealth);
+        if (failure.isPresent()) {
+            fail(seen.candidate() ? State.REVERTED : State.UNHEALTHY, failure.get());
             return;
         }
-        isHealthy = true;
-        failure = Map.of();
-        logged = null;
+        state = State.HEALTHY;
+        error = "";
         if (!seen.candidate()) unsaved = seen;
     }
 
@@ -212,21 +224,18 @@ final class Follower {
         cacheFails = unsaved != null;
     }
 
-    /** Runs a callback, and records its failure under a verdict. */
-    private boolean succeeds(Kvorum.Action callback, String verdict) {
-        var error = Tasks.failureOf(callback);
-        error.ifPresent(e -> {
-            var text = Tasks.describe(e);
-            isInterrupted = tasks.closing.isSet();
-            if (!text.equals(logged) && !isInterrupted) Tasks.warn("rejected the configuration", e);
-            logged = text;
-            failure = Map.of(verdict, "true", "error", text);
-        });
-        return error.isEmpty();
+    /** Enters the state that follows the failure of a callback. */
+    private void fail(State next, Throwable failure) {
+        boolean isInterrupted = tasks.closing.isSet();
+        var text = Tasks.describe(failure);
+        if (!text.equals(error) && !isInterrupted) Tasks.warn("rejected the configuration", failure);
+        error = text;
+        if (next != State.UNHEALTHY) revert();
+        state = isInterrupted ? State.INTERRUPTED : next;
     }
 
     private void revert() {
-        isInUse = false;
+        state = State.APPLYING;
         if (base == null) return;
         Tasks.failureOf(() -> apply.accept(base.folder())).ifPresent(e -> Tasks.warn("cannot restore the configuration", e));
     }
