@@ -288,8 +288,9 @@ export class Client implements AsyncDisposable {
   /**
    * Interrupts jobs, and withdraws registrations and reports. It waits up to 10 s for that.
    *
-   * Call it before an orderly exit, but not after a failure: a rollout treats any other exit as a crash. Afterwards,
-   * requests are no longer repeated, and new locks and background work fail with a {@link ClosedError}.
+   * Afterwards, requests are no longer repeated, and new locks and background work fail with a {@link ClosedError}.
+   * An exit with the code 0 also withdraws the reports. A rollout treats any other exit as a crash, so do not call this
+   * method after a failure.
    */
   close(): Promise<void>;
 

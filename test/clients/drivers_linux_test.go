@@ -43,6 +43,7 @@ import (
 //	cancellable KEY, cancel                    in Node and Java, start a put, and cancel it
 //	enqueue QUEUE [OPTION]                     gives the option the value 1
 //	invoke METHOD ARGUMENTS                    in Node, calls a method with the arguments in a JSON array
+//	end HOW                                    ends the program without close: "return", "throw", or an exit with a status
 //	close                                      in Java, it fails if a thread remains
 //
 // APPLY, HEALTH and STYLE are the style of a callback; see callbackStyles. apply throws for the value "rejected". health returns false

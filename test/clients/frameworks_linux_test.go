@@ -36,6 +36,7 @@ func TestFrameworks(t *testing.T) {
 		t.Run("the guide's programs", func(t *testing.T) { testGuidePrograms(t, in) })
 		t.Run("asyncio and forks", func(t *testing.T) { testPython(t, in) })
 		t.Run("stops", func(t *testing.T) { testStops(t, in, programs, express) })
+		t.Run("other hosts", func(t *testing.T) { testHosts(t, in, programs) })
 	})
 
 	s := startShops(t, in, programs, express)

@@ -25,6 +25,7 @@ const recipesPage = "../../docs/guides/frameworks.md"
 // A recipe is a section of that page, and the machine on which it runs.
 type recipe struct {
 	machine, title string
+	extends        string // the title of a recipe whose files it also uses
 	flags          string // added to its command
 	isSingle       bool   // it has one process, and no reload
 }
@@ -52,7 +53,7 @@ type shop struct {
 	server       *cluster.Command
 }
 
-// frameworks returns the directory with gunicorn and uvicorn, and that of Express. .ci/run installs them.
+// frameworks returns the directory with gunicorn, uvicorn and uWSGI, and that of Express. .ci/run installs them.
 func frameworks(t *testing.T) (programs, express string) {
 	bin, err := filepath.Abs("../../bin")
 	cluster.Must(t, err)
@@ -65,16 +66,22 @@ func frameworks(t *testing.T) (programs, express string) {
 	return programs, express
 }
 
+// recipeSection returns the text below a title, or "" if there is none.
+func recipeSection(t *testing.T, title string) string {
+	_, section, _ := strings.Cut(read(t, recipesPage), "\n## "+title+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section
+}
+
 // newShop writes the files of a recipe as they are printed.
 func newShop(t *testing.T, r recipe, in installation, variables []string) *shop {
-	_, section, _ := strings.Cut(read(t, recipesPage), "\n## "+r.title+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	section := recipeSection(t, r.title)
 	command := printedCommand.FindStringSubmatch(section)
 	if command == nil {
 		t.Fatalf("the section %q has no command", r.title)
 	}
 	s := &shop{recipe: r, t: t, dir: t.TempDir(), command: command[1] + " " + r.flags, addr: port.Free(t)}
-	for _, file := range printedFile.FindAllStringSubmatch(section, -1) {
+	for _, file := range printedFile.FindAllStringSubmatch(recipeSection(t, r.extends)+section, -1) {
 		cluster.WriteFile(t, s.dir, file[2], file[1])
 	}
 	cluster.Must(t, os.Mkdir(s.path("orders"), 0o700))

@@ -67,6 +67,8 @@ var rules = []rule{
 	{name: "a stale cache", check: checkStaleCache, lastRelease: true},
 	{name: "an unwritable cache", check: checkCacheRetry, except: "go"},
 	{name: "a long name of the cache", check: checkLongCacheName, except: "go"},
+	{name: "a command beside a service", check: checkCommandBesideService, except: "go"}, // each process needs its own name
+	{name: "ends without close", check: checkEnds, except: "go"},                         // it has no hook at the end of a program
 	{name: "idle and cut off", check: checkIdleAndCutOff},
 	{name: "several processes", check: checkSiblings, except: "go"}, // each needs its own name, because they share no server
 }

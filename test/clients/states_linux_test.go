@@ -139,7 +139,7 @@ func (s scripted) checkTransition(c transition) {
 	s.send("follow", s.folder(), s.id, "plain", "plain")
 	poll := receive(s, "the poll after the transition", lastPoll)
 
-	got := followerState{name: c.to.name, checks: poll.FormValue("wait") == "1"}
+	got := followerState{name: c.to.name, checks: slices.Contains([]string{"1", "1000ms"}, poll.FormValue("wait"))}
 	for _, verdict := range []string{"broken", "failed"} {
 		if poll.Form.Has(verdict) {
 			got.verdict += verdict

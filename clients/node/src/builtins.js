@@ -13,6 +13,7 @@ module.exports = {
   os: process.getBuiltinModule('node:os'),
   paths: process.getBuiltinModule('node:path'),
   streams: process.getBuiltinModule('node:stream/consumers'),
+  threads: process.getBuiltinModule('node:worker_threads'),
   timers: process.getBuiltinModule('node:timers/promises'),
   tls: process.getBuiltinModule('node:tls'),
   util: process.getBuiltinModule('node:util'),

@@ -3,8 +3,7 @@
 /** @import { ClientRequest, IncomingHttpHeaders } from 'node:http' */
 const { events, http, https, streams, tls } = require('./builtins.js');
 const { cachingLookup } = require('./lookup.js');
-
-const DELIVERY = 0.5; // the seconds in which the server receives a request, so that no later one overtakes it
+const { DELIVERY } = require('./timing.js');
 
 /**
  * @typedef {object} Attempt

@@ -7,6 +7,7 @@
 const { crypto, util } = require('./builtins.js');
 const { Cache } = require('./cache.js');
 const { RejectedError, UnfinishedError, Unhealthy, describe, failureOf } = require('./errors.js');
+const { sendAtExit } = require('./exit.js');
 const { folderOf } = require('./folder.js');
 const { Participant } = require('./process.js');
 const { BRIEF_RETRY, CACHE_DELAY, WAIT } = require('./timing.js');
@@ -22,7 +23,7 @@ const { BRIEF_RETRY, CACHE_DELAY, WAIT } = require('./timing.js');
  */
 
 /**
- * What has become of the last content from the cluster. All libraries have these states, and test/clients their transitions.
+ * What has become of the last content from the cluster. test/clients checks the transitions in all libraries.
  *
  * - starting: there is none yet.
  * - applying: apply is running, for that content or for the base.
@@ -99,8 +100,9 @@ class Follower {
       this.#onRefused = reject;
       closing.addEventListener('abort', () => reject(closing.reason));
       this.#loadCache();
-      const options = { last: () => this.#withdraw(), isAbandoned: () => this.#refusal !== undefined };
+      const options = { last: () => this.#withdraw().finally(forget), isAbandoned: () => this.#refusal !== undefined };
       this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), options);
+      const forget = sendAtExit(() => this.#transport.plain('POST', 'folder', this.#lastReport(), this.#participant.headers()));
     });
   }
 
@@ -159,7 +161,6 @@ class Follower {
 
   /** @param {Content | undefined} known */
   #report(known) {
-    if (this.#state === 'interrupted') return this.#reported;
     const verdict = VERDICTS[this.#state];
     return { ...this.#identity, ...(verdict && { [verdict]: true, error: this.#error }), version: known?.version ?? '' };
   }
@@ -283,11 +284,16 @@ class Follower {
     if (failure) this.#tasks.warn(`cannot restore the configuration: ${failure.trace()}`);
   }
 
+  /** The process may exit during a callback, which then has no result to report. */
+  #lastReport() {
+    const isUndecided = ['applying', 'unchecked', 'interrupted'].includes(this.#state);
+    return { ...(isUndecided ? this.#reported : this.#report(this.#seen)), stopping: true };
+  }
+
   async #withdraw() {
     if (this.#refusal instanceof RejectedError) return; // there is no report
-    const report = this.#report(this.#seen);
     try {
-      await this.#transport.sendFinal('POST', 'folder', { ...report, stopping: true }, { headers: this.#participant.headers() });
+      await this.#transport.sendFinal('POST', 'folder', this.#lastReport(), { headers: this.#participant.headers() });
     } finally {
       await this.#cache.flush();
     }

@@ -30,6 +30,7 @@ const SECONDS_BY_UNIT = { '': 1, ms: 0.001, s: 1, m: 60, h: 3600 };
 class Transport {
   #root;
   #connections;
+  #credentials;
   #closing;
   /** @type {Record<string, string>} */ #login;
 
@@ -45,6 +46,7 @@ class Transport {
     }
     this.#root = new URL(`${String(url).replace(/\/$/, '')}/api/v1/`);
     this.#connections = new Connections(this.#root, credentials);
+    this.#credentials = credentials;
     this.#closing = closing;
     this.#login = user ? { Authorization: `Basic ${Buffer.from(user).toString('base64')}` } : {};
   }
@@ -60,10 +62,7 @@ class Transport {
   async send(method, path, query = {}, options = {}) {
     const { body, retryFor = RETRY, timeout = TIMEOUT, key = crypto.randomUUID(), signal, final, ref = true } = options;
     checkData(body ?? '');
-    const url = new URL(this.#root + path);
-    for (const [name, values] of Object.entries(query)) {
-      for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value));
-    }
+    const url = this.#urlOf(path, query);
     const headers = { ...this.#login, ...options.headers, 'Idempotency-Key': key, 'Content-Length': String(Buffer.byteLength(body ?? '')) };
     const closing = options.abortable ? this.#closing : undefined;
     const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, closing, ref };
@@ -109,8 +108,31 @@ class Transport {
     return this.send(method, path, query, { ...options, retryFor: FINAL_RETRY, final: true });
   }
 
+  /**
+   * Returns a request without a body as data, which another thread can send.
+   * @param {string} method
+   * @param {string} path
+   * @param {Query} query
+   * @param {Record<string, string>} headers
+   */
+  plain(method, path, query, headers) {
+    return { url: this.#urlOf(path, query).href, method, headers: { ...this.#login, ...headers }, ...this.#credentials };
+  }
+
   close() {
     this.#connections.close();
+  }
+
+  /**
+   * @param {string} path
+   * @param {Query} query
+   */
+  #urlOf(path, query) {
+    const url = new URL(this.#root + path);
+    for (const [name, values] of Object.entries(query)) {
+      for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value));
+    }
+    return url;
   }
 
   /**

@@ -1,4 +1,5 @@
 import asyncio
+import contextvars
 import inspect
 import os
 import threading
@@ -127,6 +128,22 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         await self.client.put(prefix + "value", "bad")
         await eventually(lambda: statuses(prefix) == ["failed"])
         self.assertEqual(loops, {asyncio.get_running_loop()})
+
+    async def test_callbacks_and_generators_have_the_callers_context(self):
+        variable, seen = contextvars.ContextVar("variable", default=None), {}
+
+        def note(name):
+            seen[name] = variable.get(), asyncio.get_running_loop()
+            variable.set("of " + name)  # no other callback must see this
+            return name
+
+        variable.set("of the caller")
+        await self.client.follow(new_folder("a"), "m", path(self.name), lambda keys: note("apply"), lambda: note("health"))
+        self.client.work(self.name, lambda job, check: note(job.decode()))
+        await self.client.enqueue_all(self.name, ["first job", "second job"])
+        await self.client.enqueue_all(unique(), map(note, ["generator"]))
+        await eventually(lambda: len(seen) == 5)
+        self.assertEqual(seen, dict.fromkeys(seen, ("of the caller", asyncio.get_running_loop())))
 
     async def test_a_job_is_acknowledged_only_after_its_coroutine(self):
         attempts = []

@@ -44,10 +44,16 @@ final class Driver {
         System.setProperty("java.util.logging.SimpleFormatter.format", "%4$s %5$s%6$s%n");
         initialThreads = Thread.getAllStackTraces().keySet();
         client = new Kvorum(args[0], args[1]);
-        new BufferedReader(new InputStreamReader(System.in, UTF_8)).lines().forEach(line -> {
+        var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        for (String line; (line = input.readLine()) != null; ) {
             var words = Arrays.stream(line.split(" ", -1)).map(word -> URLDecoder.decode(word, UTF_8)).toList();
+            if (words.get(1).equals("end")) {
+                if (words.get(2).equals("return")) return;
+                if (words.get(2).equals("throw")) throw new IllegalStateException("the program fails");
+                System.exit(Integer.parseInt(words.get(2)));
+            }
             new Thread(() -> say("#" + words.get(0) + " " + outcome(words.get(1), words.subList(2, words.size()))), OWN_THREAD).start();
-        });
+        }
     }
 
     private static void say(String line) {

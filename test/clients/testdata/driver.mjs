@@ -151,6 +151,11 @@ const commands = {
     return `${results[1].status} ${results[jobs.length - 1].status}`;
   },
   close: () => client.close(),
+  end: how =>
+    setImmediate(() => {
+      if (how === 'throw') throw new Error('the program fails');
+      process.exit(how === 'return' ? undefined : Number(how));
+    }),
 };
 
 createInterface({ input: process.stdin }).on('line', async line => {

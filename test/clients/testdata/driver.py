@@ -206,4 +206,12 @@ def run(serial: str, verb: str, *args: str) -> None:
 
 
 for command in sys.stdin:
-    threading.Thread(target=run, args=[unquote(word) for word in command.rstrip("\n").split(" ")], daemon=True).start()
+    match [unquote(word) for word in command.rstrip("\n").split(" ")]:
+        case [_, "end", "return"]:
+            break
+        case [_, "end", "throw"]:
+            raise RuntimeError("the program fails")
+        case [_, "end", status]:
+            sys.exit(int(status))
+        case words:
+            threading.Thread(target=run, args=words, daemon=True).start()

@@ -46,13 +46,17 @@ class EnqueueError(Error):
         return *super().__reduce__(), self.__dict__
 
 
-def enqueue_all(transport: Transport, queue: str, given: Iterable[bytes | str | Job]) -> list[Enqueued]:
+def listed(given: Iterable[bytes | str | Job]) -> list[Job]:
+    """Run the application's iterator to its end."""
     if isinstance(given, str | bytes | Job):
         raise TypeError("enqueue_all needs a list of jobs; for one job, use enqueue")
     if isinstance(given, Mapping):
         raise TypeError("enqueue_all needs a list of jobs, but would add only the keys of a mapping; pass its keys() or values()")
-    jobs = [job if isinstance(job, Job) else Job(job) for job in given]
-    jobs = [job._replace(body=bytes_of(job.body)) for job in jobs]
+    return [job if isinstance(job, Job) else Job(job) for job in given]
+
+
+def enqueue_all(transport: Transport, queue: str, given: Iterable[bytes | str | Job]) -> list[Enqueued]:
+    jobs = [job._replace(body=bytes_of(job.body)) for job in listed(given)]
     for index, job in enumerate(jobs):
         if len(job.body) > _JOB_BYTES_MAX:
             raise ValueError(f"jobs[{index}] is larger than 256 KiB")

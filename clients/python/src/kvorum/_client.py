@@ -285,8 +285,8 @@ class Client:
     def close(self) -> None:
         """Interrupt jobs, and withdraw registrations and reports. Wait up to 10 s for that.
 
-        Call it before an orderly exit: a rollout treats any other exit as a crash. Afterwards, requests are no longer repeated,
-        and new locks and background work raise ClosedError.
+        Afterwards, requests are no longer repeated, and new locks and background work raise ClosedError. A client that follows
+        a folder also closes when the program returns or calls sys.exit(0). A rollout treats any other exit as a crash.
         """
         self._tasks.close()
         self._transport.close()

@@ -16,7 +16,7 @@ from ._transport import Transport
 
 
 class _State(Enum):
-    """What has become of the last content from the cluster. All libraries have these states, and test/clients their transitions."""
+    """What has become of the last content from the cluster. test/clients checks the transitions in all libraries."""
 
     STARTING = auto()  # there is none yet
     APPLYING = auto()  # apply is running, for that content or for the base
@@ -83,6 +83,7 @@ class Follower:
 
     def start(self, *, resumes: bool = True) -> None:
         """Return once a version is in use. resumes says whether the callbacks can run in a forked child."""
+        self._forks.start()
         self._cached = self._cache.load()
         resume = self._resume if resumes else self._forks.refuse_child
         self._tasks.start(Task(self._name, self._step, last=self._withdraw, resume=resume, subject=self._name))
@@ -179,7 +180,9 @@ class Follower:
         if self._state is _State.STARTING and self._base:
             # The first poll only announces the process. The second has the cached version, which reveals a lost store.
             self._seen, self._state = self._base, _State.UNCHECKED
-        elif not self._seen or content.version != self._seen.version or (self._state is _State.REJECTED and not content.candidate):
+        elif not self._seen or content.version != self._seen.version:
+            self._change(content)
+        elif self._state is _State.REJECTED and not content.candidate:
             self._change(content)
 
     def _change(self, content: Content) -> None:

@@ -1,6 +1,7 @@
 import os
 import time
 
+from . import _uwsgi
 from ._process import is_helper
 from ._tasks import Finished, Tasks, log
 from ._timing import JOIN
@@ -29,6 +30,11 @@ class Forks:
         self._tasks = tasks
         self._name = name
         self._confirmable_at = -float("inf")  # the time.monotonic() by which the children with earlier content have polled
+
+    def start(self) -> None:
+        """Prepare the process that has called follow. Raise RuntimeError if its host would fork unnoticed."""
+        _uwsgi.check_settings()
+        self._tasks.observe_exit(is_child=is_helper())
 
     def enter_child(self) -> None:
         self.is_helper, self.is_unannounced, self._confirmable_at = is_helper(), True, -float("inf")

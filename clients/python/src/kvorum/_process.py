@@ -4,6 +4,7 @@ import os
 import socket
 import sys
 import uuid
+from types import ModuleType
 from urllib.parse import urlencode
 
 from ._transport import Response
@@ -24,7 +25,28 @@ def is_helper() -> bool:
     standard, celery = sys.modules.get("multiprocessing"), sys.modules.get("billiard.process")
     if celery and celery.current_process().name != "MainProcess":
         return True
-    return standard is not None and standard.parent_process() is not None
+    return standard is not None and (standard.parent_process() is not None or _is_preparing(standard))
+
+
+def _is_pooled() -> bool:
+    """Return whether a pool of the standard library may end this process at any time.
+
+    Servers such as uvicorn and Hypercorn also start their workers with multiprocessing, but the death of those is a crash. Only
+    the target of a process tells the two apart, so this is true until the target is known.
+    """
+    standard = sys.modules.get("multiprocessing")
+    if standard is None:
+        return False
+    if standard.parent_process() is None:
+        return _is_preparing(standard)
+    target = getattr(standard.current_process(), "_target", None)
+    return getattr(target, "__module__", None) in ("multiprocessing.pool", "concurrent.futures.process")
+
+
+def _is_preparing(multiprocessing: ModuleType) -> bool:
+    """Return whether this is a child that still imports its parent's modules, or the fork server, which does so for children."""
+    is_fork_server = any("from multiprocessing.forkserver import main" in argument for argument in sys.orig_argv)
+    return is_fork_server or getattr(multiprocessing.current_process(), "_inheriting", False)
 
 
 class Sibling:
@@ -48,7 +70,8 @@ class Sibling:
         return self._fields["id"]
 
     def headers(self, **fields: object) -> dict[str, str]:
-        return {"Kvorum-Process": urlencode({**self._fields, **fields, "name": process_name()}, errors="replace")}
+        pooled = {"helper": "1"} if _is_pooled() else {}
+        return {"Kvorum-Process": urlencode({**self._fields, **fields, **pooled, "name": process_name()}, errors="replace")}
 
     def note(self, response: Response) -> None:
         if token := response.headers["Kvorum-Group"]:

@@ -3,6 +3,7 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from . import _uwsgi
 from ._errors import RejectedError, UnavailableError, describe
 from ._folder import Folder, folder_of
 from ._process import is_helper
@@ -38,6 +39,7 @@ class Subscriber:
 
     def read(self) -> None:
         """Read the first version. Wait during an outage."""
+        _uwsgi.check_settings()
         self._tasks.check_open()
         try:
             self._poll(0, BRIEF_RETRY)

@@ -1,4 +1,3 @@
-import atexit
 import logging
 import os
 import threading
@@ -49,6 +48,7 @@ class Tasks:
         self.closing = threading.Event()  # a forked child replaces it
         self.crashed = False  # the client closes because the application has failed
         self.is_exiting = False  # the client closes because the process ends, and not at the application's request
+        self.closes_at_exit = False
         self.last_fork = -float("inf")  # the time.monotonic() at which this process has last forked
         self.pid = os.getpid()
         self.parent: int | None = None  # the process from which this one has inherited the client
@@ -70,7 +70,7 @@ class Tasks:
         self.notice_fork()
         if cause is None and not threading.main_thread().is_alive():  # an atexit handler also runs after a failure
             cause = _exits.cause()
-        self.crashed = self.crashed or (bool(cause.code) if isinstance(cause, SystemExit) else isinstance(cause, Exception))
+        self.crashed = self.crashed or _exits.is_failure(cause)
         self.closing.set()
 
     def close(self) -> None:
@@ -96,9 +96,11 @@ class Tasks:
             if task.resume and thread is not threading.current_thread():
                 self._spawn(task, inherited=True)
 
-    def observe_exit(self) -> None:
-        """Close the inherited clients at any orderly end of this forked child."""
-        _exits.observe(_close_inherited)
+    def observe_exit(self, *, is_child: bool = False) -> None:
+        """Close the client at a normal end of this process. is_child covers a fork that preceded the import of this module."""
+        self.closes_at_exit = True
+        if is_child or _is_forked:
+            _exits.observe_child(lambda: _close_at_exit(True))
 
     def _spawn(self, task: Task, *, inherited: bool) -> None:
         def run() -> None:
@@ -167,6 +169,7 @@ def _log_failure(name: str, failure: BaseException) -> None:
 
 _all: set[weakref.ref[Tasks]] = set()  # unlike a WeakSet, it can be copied while another thread adds to it
 _own_subjects: set[str] = set()  # of the tasks that this process has started itself
+_is_forked = False
 
 
 def _note_fork() -> None:
@@ -175,16 +178,18 @@ def _note_fork() -> None:
 
 
 def _enter_child() -> None:
+    global _is_forked
+    _is_forked = True
     _green.note_forking_thread()
     _own_subjects.clear()
     for tasks in _snapshot():
         tasks.notice_fork()
 
 
-def _close_inherited() -> None:
-    """A child has not asked for the tasks that it inherits, so it need not close their client."""
+def _close_at_exit(is_normal: bool) -> None:
+    """An inherited client closes at any end, because the child has not asked for its tasks. A crash still keeps its reports."""
     for tasks in _snapshot():
-        if tasks.parent is not None:
+        if tasks.parent is not None or (is_normal and tasks.closes_at_exit and not tasks.closing.is_set()):
             tasks.is_exiting = True
             tasks.close()
 
@@ -193,6 +198,6 @@ def _snapshot() -> list[Tasks]:
     return [tasks for reference in list(_all) if (tasks := reference()) is not None]
 
 
-atexit.register(_close_inherited)
+_exits.observe(_close_at_exit)
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_note_fork, after_in_child=_enter_child)

@@ -10,4 +10,5 @@ FINAL_RETRY = 5  # of a request that gives something up, which would otherwise e
 FORK = 0.5  # after which a forked child takes part in rollouts and registrations
 JOIN = 3  # within which the server knows a forked child, also on a busy machine
 STALL = 1  # after which follow no longer waits for a future that is not running
+EXIT = 3  # within which a program usually ends after its event loop
 CLOSE = 10  # how long close() waits

@@ -8,13 +8,13 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncContextDecorator, asynccontextmanager, suppress
-from contextvars import Context
+from contextvars import Context, copy_context
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar, overload
 
 from . import _checks, _client, _registration
-from ._batch import Enqueued, Job
+from ._batch import Enqueued, Job, listed
 from ._callbacks import check_callback
 from ._errors import ClosedError, LostError
 from ._folder import Folder
@@ -23,7 +23,7 @@ from ._lock import Blocks, Lock, LockRequest
 from ._registration import WEIGHT
 from ._resolver import Selection
 from ._tasks import Tasks, log
-from ._timing import RETRY, TTL
+from ._timing import EXIT, RETRY, TTL
 from ._transport import Response, cancellation
 from ._worker import Claim
 
@@ -38,9 +38,9 @@ _CHECK_INTERVAL = 0.1  # seconds
 class Client:
     """A kvorum.Client for asyncio, with the same arguments, methods and exceptions; help(kvorum.Client) describes them.
 
-    Callbacks run on the event loop that has passed them, and may be coroutine functions. When a lock or claim is lost, or the
-    client closes, the task that works under it is cancelled. A cancelled request gets no further attempt, but one that was
-    already sent may still be applied.
+    Callbacks run on the event loop that has passed them, and may be coroutine functions. Each call has its own copy of the
+    context variables that were set then. When a lock or claim is lost, or the client closes, the task that works under it is
+    cancelled. A cancelled request gets no further attempt, but one that was already sent may still be applied.
     """
 
     def __init__(self, url: str, user: str | None = None, *, ssl_context: ssl.SSLContext | None = None) -> None:
@@ -103,7 +103,7 @@ class Client:
 
     async def enqueue_all(self, queue: str, jobs: Iterable[bytes | str | Job]) -> list[Enqueued]:
         """Add any number of jobs in their order, and return a result for each."""
-        return await self._request(partial(self._client.enqueue_all, queue, jobs))
+        return await self._request(partial(self._client.enqueue_all, queue, listed(jobs)))
 
     async def follow(
         self,
@@ -266,6 +266,7 @@ class _OnLoop:
         self._tasks = tasks
         self._function = function
         self._loop = asyncio.get_running_loop()
+        self._context = copy_context()
 
     def __call__(self, *args: object) -> object:
         return self.run(self._tasks.check_open, *args)
@@ -298,6 +299,8 @@ class _OnLoop:
                     self._schedule(partial(cancel, error))
         if cause:  # even if the callback has caught the cancellation, its work is not done
             raise cause
+        if task.cancelled():  # asyncio.run may be ending the program, which is no failure of the callback
+            self._tasks.closing.wait(EXIT)
         result, failure = task.result()
         if failure is not None:
             raise failure
@@ -315,13 +318,16 @@ class _OnLoop:
 
     def _schedule(self, action: Callable[[], None]) -> None:
         with suppress(RuntimeError):  # the loop is closed, which the next check finds
-            self._loop.call_soon_threadsafe(action)
+            self._loop.call_soon_threadsafe(action, context=self._context.copy())
 
     def _check_loop(self) -> None:
-        """Stop the client's work once it cannot be done. A worker would otherwise use up the attempts of all jobs."""
-        if self._loop.is_closed():
+        """Stop the client's work once it cannot be done. A worker would otherwise use up the attempts of all jobs.
+
+        The end of the loop is a failure only if the program outlives it. Otherwise the exit closes the client.
+        """
+        if self._loop.is_closed() or (self._tasks.closing.is_set() and not self._loop.is_running()):
             error = ClosedError("the event loop was closed before the client; use async with, or await close()")
-            if not self._tasks.closing.is_set():
+            if not self._tasks.closing.wait(EXIT):
                 log.error("%s", error)
                 self._tasks.begin_close(error)
             raise error

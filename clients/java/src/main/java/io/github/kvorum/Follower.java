@@ -21,7 +21,7 @@ import java.util.UUID;
 final class Follower {
     private static final Duration HEALTH_INTERVAL = Duration.ofSeconds(1);
 
-    /** What has become of the last content from the cluster. All libraries have these states, and test/clients their transitions. */
+    /** What has become of the last content from the cluster. test/clients checks the transitions in all libraries. */
     private enum State {
         STARTING(null), // there is none yet
         APPLYING(null), // apply is running, for that content or for the base
@@ -79,6 +79,7 @@ final class Follower {
         loadCache();
         Kvorum.Action withdraw = () -> transport.send(request(report(seen)).with("stopping", true).asFinal());
         tasks.repeat("the folder " + prefix, Duration.ZERO, this::step, withdraw);
+        NormalEnd.add(tasks);
         while (!configured.await(Duration.ofMillis(100))) {
             if (refusal != null) throw new IllegalArgumentException(refusal.getMessage(), refusal);
             tasks.checkOpen();

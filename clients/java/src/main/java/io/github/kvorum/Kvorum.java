@@ -860,8 +860,10 @@ public final class Kvorum implements AutoCloseable {
      * Interrupts jobs through their checks, and withdraws registrations and reports. It waits up to 10 s for that, and ends the
      * client's threads.
      *
-     * <p>Call it before an orderly exit, but not after a failure: a rollout treats any other exit as a crash. Afterwards, requests
-     * are no longer repeated, and new locks and background work throw a {@link ClosedException}.
+     * <p>Afterwards, requests are no longer repeated, and new locks and background work throw a {@link ClosedException}.
+     *
+     * <p>A client that follows a folder also closes when the program's last thread ends, unless {@code main} has thrown an exception.
+     * A rollout treats any other exit as a crash. So call this method before {@code System.exit(0)}, and at a stop by a signal.
      */
     @Override
     public void close() {

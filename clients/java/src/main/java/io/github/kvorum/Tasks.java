@@ -59,6 +59,7 @@ final class Tasks {
             TimeUnit.NANOSECONDS.timedJoin(thread, Timing.CLOSE.minus(Timing.since(began)).toNanos());
             if (thread.isAlive()) warn("closing without waiting any longer for " + thread.getName());
         }
+        NormalEnd.remove(this);
     }
 
     /** Returns false if the task was abandoned. */
