@@ -36,7 +36,8 @@ func (c Checker) Run(ctx context.Context, report func(error)) {
 		if ctx.Err() != nil {
 			return
 		}
-		if contrary++; (err == nil) == passing {
+		contrary++
+		if (err == nil) == passing {
 			contrary = 0
 		}
 		switch {
