@@ -58,9 +58,7 @@ class Fork(unittest.TestCase):
             until(lambda: client.resolve(name))
             if os.fork():
                 until(lambda: client.get(name))
-                client._tasks.is_exiting = True  # an explicit close would end the child's registration
-                client.close()
-                sys.exit()
+                sys.exit()  # an explicit close would end the child's registration
             say("forked")
             until(lambda: config["value"] == "new" and len(client.resolve(name)) == 2)
             say("current")
