@@ -3,6 +3,8 @@
 package queues
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -58,6 +60,23 @@ func TestWork_ReleasesAJobWhoseCommandExitsCleanlyAfterASignal(t *testing.T) {
 		w.Ends(0, row.output)
 		u.Want("GET queues/q", "", 200, row.counts)
 	}
+}
+
+func TestWork_StoresTheEndOfTheErrorOutput(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	u := cluster.Start(t, cluster.Options{}).User()
+	u.Run("enqueue q job --attempts 1")
+	u.Start("work q --drain -- sh -c", "seq 1000 >&2; echo mailbox unavailable >&2; exit 3").Ends(0, "(?s)^1\n2\n.*\n1000\nmailbox unavailable\n")
+	u.Match("GET queues/q/dead", "", 200, `"error":"exit status 3: [0-9 ]+ 1000 mailbox unavailable"`)
+
+	// A process that a successful command has left behind can still write.
+	u.Run("enqueue q job")
+	goAhead := filepath.Join(t.TempDir(), "go")
+	w := u.Start("work q -- sh -c", `(for i in $(seq 600); do test -e "$0" && break; sleep 0.1; done; echo later >&2) &`, goAhead)
+	u.Await("GET queues/q", `"waiting":0,"claimed":0,"delayed":0,"dead":1`)
+	cluster.Must(t, os.WriteFile(goAhead, nil, 0o600))
+	w.Line("^later$")
 }
 
 func TestWork_RenewsClaimOfLongJob(t *testing.T) {
