@@ -45,6 +45,7 @@ type Client struct {
 	conn      *cluster.Conn
 	login     login
 	resolvers sync.Map // *resolver by the name of its service
+	workers   sync.Map // its keys are the *activeWorker of each call of Work
 	panicked  panicFlag
 
 	open    context.Context // ends when Close is called
@@ -84,8 +85,10 @@ func (c *Client) Etcd() *clientv3.Client { return c.conn.Client }
 
 // Close removes the client's registrations, waits for its workers, and closes the connection. It ends the contexts of
 // locks that are still held, and leaves those locks to expire, since their holders may still be running.
+// Before all that, running jobs get their [WorkOptions.FinishWait].
 func (c *Client) Close() error {
 	c.panicked.check()
+	c.stopWorkers()
 	c.mu.Lock()
 	c.close(ErrClosed)
 	c.mu.Unlock()

@@ -766,6 +766,7 @@ paths:
         - {name: delay, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Time before the retry; the default doubles with each attempt.}
         - {name: error, in: query, schema: {type: string}, description: Why the attempt has failed.}
         - {name: interrupted, in: query, schema: {type: boolean}, description: 'The job is not at fault: the attempt does not count, and the default delay is 0.'}
+        - {name: permanent, in: query, schema: {type: boolean}, description: 'No further attempt can succeed: the job is dead at once.'}
         - {name: Kvorum-Streak, in: header, schema: {type: string}, description: 'The text new after a start or a success, and otherwise this header of the last response.'}
       responses:
         "200":

@@ -124,6 +124,13 @@ export interface LockOptions extends Abortable {
 export interface WorkOptions {
   /** The whole seconds, from 2 to 86400, after which the job of a lost worker is delivered again. Default: 10. */
   ttl?: number;
+  /**
+   * The seconds after which `check` throws. If the handler has not ended 3 s later, the attempt fails, and the worker continues
+   * without it. Default: unlimited.
+   */
+  timeout?: number;
+  /** The seconds for which {@link Client.close} lets a running job continue. The client remains usable meanwhile. Default: 0. */
+  finishWait?: number;
 }
 
 export interface FollowOptions {
@@ -280,13 +287,15 @@ export class Client implements AsyncDisposable {
   /**
    * Passes one job at a time to `handle` until {@link close}. The job is acknowledged when `handle` resolves. After an
    * error, the job is retried and the worker continues. It pauses between jobs while they keep failing and other workers succeed.
+   *
+   * A {@link PermanentError} makes the job dead at once, and a {@link RetryError} sets the delay of the retry.
    */
   work(queue: string, handle: (job: string, check: Claim) => unknown, options?: WorkOptions & { binary?: false }): void;
   /** Passes the bytes of each job. */
   work(queue: string, handle: (job: Buffer, check: Claim) => unknown, options: WorkOptions & { binary: true }): void;
 
   /**
-   * Interrupts jobs, and withdraws registrations and reports. It waits up to 10 s for that.
+   * Interrupts jobs, and withdraws registrations and reports. It waits up to 10 s for that, after the `finishWait` of running jobs.
    *
    * Afterwards, requests are no longer repeated, and new locks and background work fail with a {@link ClosedError}.
    * An exit with the code 0 also withdraws the reports. A rollout treats any other exit as a crash, so do not call this
@@ -336,6 +345,19 @@ export class EnqueueError extends KvorumError {
 /** The work under a lock or claim must stop, because it may expire, has ended, or the client is closing. */
 export class LostError extends Error {
   readonly name: 'LostError';
+}
+
+/** A handler throws it if no further attempt can succeed. The job is dead at once. */
+export class PermanentError extends Error {
+  readonly name: 'PermanentError';
+}
+
+/** A handler throws it to replace the backoff before the next attempt. The attempt counts. */
+export class RetryError extends Error {
+  constructor(message: string, options: { delay: number; cause?: unknown });
+  readonly name: 'RetryError';
+  /** The seconds before the next attempt. More than 30 days count as 30 days. */
+  readonly delay: number;
 }
 
 /** The client is closed. */

@@ -27,6 +27,7 @@ func TestConformance(t *testing.T) {
 	})
 	t.Run("planned work and outages", func(t *testing.T) { testPlannedWork(t, installed.languages()) })
 	t.Run("probes", func(t *testing.T) { testProbes(t, installed.languages()) })
+	t.Run("mail workers", func(t *testing.T) { testMailWorkers(t, installed) })
 	t.Run("JSON", func(t *testing.T) { testJSON(t, installed) })
 	t.Run("Node's modules", func(t *testing.T) { testNodeModules(t, installed) })
 	t.Run("rules at the last release", func(t *testing.T) { testRulesAtLastRelease(t, installed.languages()) })

@@ -31,7 +31,10 @@ import (
 //	health SERVICE STATE                       sets the result of that check: good, false, throw, or hang until the next state
 //	withdraw SERVICE ID                        closes the result of instance
 //	resolve SERVICE TAG...                     returns the addresses, separated by spaces
-//	work QUEUE TTL STYLE                       prints "ran QUEUE JOB NUMBER ATTEMPT"; the job "fail" throws, and "hold" never ends
+//	work QUEUE TTL STYLE [TIMEOUT FINISH_WAIT] prints "ran QUEUE JOB NUMBER ATTEMPT"; the job "fail" throws, and "hold" never ends.
+//	                                           "permanent" and "later" throw these failures, with causes. "wait" runs until finish,
+//	                                           and then calls lock; if it must stop before, it throws a permanent failure
+//	job QUEUE DELAY ATTEMPTS ID                enqueues a job with these options
 //	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and runs until finish
 //	campaign NAME TTL WAIT VALUE               is like a lock with the style "hold"
 //	leader NAME                                returns its value, or "none"

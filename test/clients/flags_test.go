@@ -62,16 +62,16 @@ var registerFlags = map[string]counterpart{
 
 var workFlags = map[string]counterpart{
 	"ttl":         {rule: "idle and cut off"},
-	"timeout":     {reason: "a handler limits its own calls"},
-	"finish-wait": {reason: "close interrupts the running jobs"},
+	"timeout":     {rule: "the time limit of a job"},
+	"finish-wait": {rule: "time to finish at a stop"},
 	"concurrency": {reason: "each call of work adds a worker"},
 	"drain":       {reason: "it ends a process for scripts; a program can read the length of the queue, and close its client"},
 }
 
 var enqueueFlags = map[string]counterpart{
-	"delay":      {reason: "the libraries pass it to the route unchanged"},
-	"attempts":   {rule: "many jobs"},
-	"id":         {rule: "many jobs"},
+	"delay":      {rule: "the options of a job"},
+	"attempts":   {rule: "the options of a job"},
+	"id":         {rule: "the options of a job"},
 	"lines":      {rule: "many jobs"},
 	"max-length": {reason: "the Go client lacks it too; call can send the parameter max_length"},
 }

@@ -114,7 +114,14 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 		r, _ := d.instances.Load(args[0] + "/" + args[1])
 		return nil, r.(*client.Registration).Close()
 	case "work":
-		return nil, d.work(ctx, args[0], seconds(args[1]))
+		o := client.WorkOptions{TTL: seconds(args[1])}
+		if len(args) > 3 {
+			o.Timeout, o.FinishWait = seconds(args[3]), seconds(args[4])
+		}
+		return nil, d.work(ctx, args[0], &o)
+	case "job":
+		attempts, _ := strconv.Atoi(args[2]) // the test writes valid numbers
+		return d.Enqueue(ctx, args[0], []byte("job"), &client.EnqueueOptions{Delay: seconds(args[1]), Attempts: attempts, IdempotencyKey: args[3]})
 	case "lock":
 		return nil, d.lock(ctx, args[0], "", seconds(args[1]), args[2], args[3])
 	case "campaign":
@@ -242,19 +249,32 @@ func (d *goDriver) subscribe(ctx context.Context, folder string) error {
 }
 
 // work returns only with the end of the worker.
-func (d *goDriver) work(ctx context.Context, queue string, ttl time.Duration) error {
+func (d *goDriver) work(ctx context.Context, queue string, o *client.WorkOptions) error {
 	handle := func(ctx context.Context, j client.Job) error {
+		finished := make(chan struct{})
 		d.held.Store(queue, ctx)
+		d.finished.Store(queue, finished)
 		fmt.Println("ran", queue, string(j.Body), j.ID, j.Attempt)
 		switch string(j.Body) {
 		case "hold":
 			select {}
 		case "fail":
 			return errors.New("the job fails")
+		case "permanent":
+			return fmt.Errorf("cannot send: %w", client.Permanent(errors.New("no such address: status 550")))
+		case "later":
+			return client.RetryAfter(time.Hour, errors.New("the mailbox is full"))
+		case "wait":
+			select {
+			case <-finished:
+				return d.lock(ctx, queue, "", time.Minute, "", "plain")
+			case <-ctx.Done():
+				return client.Permanent(ctx.Err())
+			}
 		}
 		return nil
 	}
-	return d.Work(ctx, queue, handle, &client.WorkOptions{TTL: ttl})
+	return d.Work(ctx, queue, handle, o)
 }
 
 func (d *goDriver) lock(ctx context.Context, name, value string, ttl time.Duration, wait, style string) error {

@@ -55,6 +55,11 @@ var rules = []rule{
 	{name: "an unknown option", check: checkUnknownOption, except: "go"},            // it does not compile
 	{name: "ignorable arguments", check: checkSignatures, except: "python java go"}, // these languages check them
 	{name: "a broken worker", check: checkBrokenWorker},
+	{name: "the options of a job", check: checkJobOptions},
+	{name: "a lost response to an enqueue", check: checkRepeatedEnqueue, except: "go"}, // test/queues has its protocol
+	{name: "permanent failures, delays and reasons", check: checkFailures},
+	{name: "the time limit of a job", check: checkTimeout},
+	{name: "time to finish at a stop", check: checkFinishWait},
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
 	{name: "weight and metadata", check: checkWeightAndMeta, lastRelease: true},

@@ -29,7 +29,7 @@ const SIGNATURES = {
   lock: { parameters: ['name', 'action'], options: ['ttl', 'wait', 'minHold', 'signal'] },
   campaign: { parameters: ['name', 'value', 'action'], options: ['ttl', 'wait', 'minHold', 'signal'] },
   leader: { parameters: ['name'], options: ['signal'] },
-  work: { parameters: ['queue', 'handle'], options: ['binary', 'ttl'] },
+  work: { parameters: ['queue', 'handle'], options: ['binary', 'ttl', 'timeout', 'finishWait'] },
   close: { parameters: [] },
 };
 
@@ -203,11 +203,21 @@ function checkWait(wait) {
   if (typeof wait !== 'number' || !(wait >= 0)) throw invalid('wait', wait, 'use a number of seconds that is not negative');
 }
 
+/**
+ * @param {number} timeout
+ * @param {number} finishWait
+ */
+function checkLimits(timeout, finishWait) {
+  if (typeof timeout !== 'number' || !(timeout > 0)) throw invalid('timeout', timeout, 'use a positive number of seconds');
+  if (typeof finishWait !== 'number' || !(finishWait >= 0)) throw invalid('finishWait', finishWait, 'use a number of seconds that is not negative');
+}
+
 module.exports = {
   checkAddress,
   checkCall,
   checkFolder,
   checkLabel,
+  checkLimits,
   checkLock,
   checkMachine,
   checkMinHold,

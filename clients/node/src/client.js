@@ -6,6 +6,7 @@ const {
   checkCall,
   checkFolder,
   checkLabel,
+  checkLimits,
   checkMachine,
   checkQueue,
   checkTTL,
@@ -40,6 +41,7 @@ class Client {
   #tasks;
   #transport;
   #resolver;
+  /** @type {Worker[]} */ #workers = [];
 
   /**
    * @param {string | URL} url
@@ -202,17 +204,22 @@ class Client {
    * @param {(job: any, check: api.Claim) => unknown} handle the type of job depends on binary
    * @param {api.WorkOptions & {binary?: boolean}} [options]
    */
-  work(queue, handle, { binary, ttl = TTL } = {}) {
+  work(queue, handle, { binary, ttl = TTL, timeout = Infinity, finishWait = 0 } = {}) {
     checkCall('work', arguments);
     checkQueue(queue);
     checkTTL(ttl);
+    checkLimits(timeout, finishWait);
     const run = awaited('the handler', handle);
     const decode = (/** @type {Buffer} */ job) => (binary ? job : textOf(job, 'the job', USE_BINARY));
-    new Worker(this.#transport, this.#tasks, queue, ttl, (job, check) => run(decode(job), check)).start();
+    const worker = new Worker(this.#transport, this.#tasks, queue, { ttl, timeout, finishWait }, (job, check) => run(decode(job), check));
+    worker.start();
+    this.#workers.push(worker);
   }
 
   async close() {
     checkCall('close', arguments);
+    const finishing = this.#workers.flatMap(worker => worker.stop() ?? []);
+    if (finishing.length > 0) await Promise.all(finishing); // otherwise, the client closes before this call returns
     await this.#tasks.close();
     this.#transport.close();
   }

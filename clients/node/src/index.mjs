@@ -2,3 +2,4 @@
 import kvorum from './index.js';
 
 export const { Client, BusyError, ClosedError, ConflictError, EnqueueError, KvorumError, LostError, RejectedError, UnavailableError } = kvorum;
+export const { PermanentError, RetryError } = kvorum;

@@ -273,6 +273,56 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(cancelled.get_nowait(), b"closed")
         self.assertEqual(read("queues/" + self.name)["waiting"], 1)
 
+    async def test_a_timeout_cancels_a_job(self):
+        cancelled = asyncio.Event()
+
+        async def handle(job, check):
+            try:
+                await asyncio.sleep(2 * PATIENCE)
+            finally:
+                cancelled.set()
+
+        await self.client.enqueue(self.name, "job", attempts=1)
+        with self.assertLogs("kvorum"):
+            self.client.work(self.name, handle, timeout=0.2)
+            await soon(cancelled.wait())
+            dead = await eventually(lambda: read(f"queues/{self.name}/dead")["jobs"])
+        self.assertIn("timed out after 0.2 s", dead[0]["error"])
+
+    async def test_a_job_finishes_during_close(self):
+        started, closing = asyncio.Event(), asyncio.Event()
+
+        async def handle(job, check):
+            started.set()
+            await closing.wait()
+            await asyncio.sleep(0.3)  # several checks
+            async with self.client.lock(self.name) as (fence, _):
+                await self.client.put(self.name, job, fence=fence)
+
+        await self.client.enqueue(self.name, "done")
+        self.client.work(self.name, handle, finish_wait=PATIENCE)
+        await soon(started.wait())
+        closing.set()
+        await self.client.close()
+        self.assertEqual(store.get(self.name), b"done")
+        await eventually(lambda: read("queues/" + self.name)["claimed"] == 0)
+        self.assertEqual(read("queues/" + self.name)["waiting"], 0)
+
+    @unittest.skipUnless(hasattr(asyncio, "TaskGroup"), "it needs Python 3.11")
+    async def test_a_permanent_failure_in_a_task_group(self):
+        async def send():
+            raise kvorum.PermanentError("no such address")
+
+        async def handle(job, check):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(send())
+
+        await self.client.enqueue(self.name, "job")
+        with self.assertLogs("kvorum"):
+            self.client.work(self.name, handle)
+            dead = await eventually(lambda: read(f"queues/{self.name}/dead")["jobs"])
+        self.assertIn("no such address", dead[0]["error"])
+
     async def test_generators_are_refused(self):
         async def generate(job, check):
             yield

@@ -87,7 +87,24 @@ type Release struct {
 	// Interrupted says that the job is not at fault, for example because its worker restarts. The attempt does not
 	// count, and BackOff is no delay.
 	Interrupted bool
+
+	// Permanent says that no further attempt can succeed. The job is dead at once.
+	Permanent bool
 }
+
+// check rejects a release that contradicts itself.
+func (r Release) check() error {
+	if r.Permanent && (r.Interrupted || r.Delay != BackOff) {
+		return kvstore.Invalid("permanent", "excludes delay and interrupted")
+	}
+	return checkRange("delay", r.Delay, BackOff, DelayMax)
+}
+
+// ReasonBytesMax is how much of Release.Error is stored. Even if each byte needs an escape, the record stays within the size that
+// package queueplan accepts.
+const ReasonBytesMax = 1000
+
+func clipReason(text string) string { return clipTo(ReasonBytesMax, text) }
 
 // Released reports whether a released job is dead, or when it is retried.
 type Released struct {
@@ -98,7 +115,8 @@ type Released struct {
 // ReleaseAt has a member release a job. See LacksService for the error of a store that cannot.
 func ReleaseAt(ctx context.Context, s kvstore.Store, name string, r Receipt, how Release) (Released, error) {
 	response, err := queuepb.NewQueuesClient(s.Conn).Release(ctx, &queuepb.ReleaseRequest{
-		Queue: name, Receipt: r.String(), Delay: int64(how.Delay), Error: []byte(clip(how.Error)), Interrupted: how.Interrupted,
+		Queue: name, Receipt: r.String(), Delay: int64(how.Delay), Error: []byte(clipReason(how.Error)),
+		Interrupted: how.Interrupted, Permanent: how.Permanent,
 	})
 	if response.GetGone() {
 		err = ErrClaimGone
@@ -106,7 +124,7 @@ func ReleaseAt(ctx context.Context, s kvstore.Store, name string, r Receipt, how
 	return Released{Dead: response.GetDead(), Delay: response.GetDelaySeconds()}, err
 }
 
-// Release gives a job back. After its last attempt, the job is dead.
+// Release gives a job back. After its last attempt or a permanent failure, the job is dead.
 func (m *Module) Release(ctx context.Context, c Caller, name string, r Receipt, how Release) (Released, error) {
 	if m.member == nil { // only a member stores the due time of a delay
 		if released, err := ReleaseAt(ctx, c.Store, name, r, how); !LacksService(err) {
@@ -132,7 +150,7 @@ func (q *queue) release(ctx context.Context, c Caller, r Receipt, how Release) (
 		how.Delay = backOff(job.Attempts)
 	}
 	result := Released{Delay: txn.Seconds(how.Delay)}
-	if job.Attempts >= job.AttemptsMax {
+	if how.Permanent || job.Attempts >= job.AttemptsMax {
 		result = Released{Dead: true}
 	}
 	ctx, began := kvstore.WithQuotaReserve(ctx), time.Now()

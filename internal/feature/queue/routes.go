@@ -142,6 +142,7 @@ func (m *Module) Routes() []route.Route {
 				route.Failure("error", "Why the attempt has failed."),
 				route.Boolean("interrupted",
 					"The job is not at fault: the attempt does not count, and the default delay is 0."),
+				route.Boolean("permanent", "No further attempt can succeed: the job is dead at once."),
 			},
 			RequestHeaders: []route.Parameter{
 				route.Text(headerStreak, "The text new after a start or a success, and otherwise this header of the last response."),
@@ -215,7 +216,11 @@ func needs(access string) func(*route.Request) []permission.Grant {
 func callerOf(r *route.Request) Caller { return Caller{Store: r.Store, Key: r.Caller} }
 
 // clip shortens a text that is only for people, so that it is never a reason to reject a request.
-func clip(text string) string { return strings.ToValidUTF8(text[:min(len(text), textBytesMax)], "") }
+func clip(text string) string { return clipTo(textBytesMax, text) }
+
+func clipTo(size int, text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), size)], "")
+}
 
 // Count is the number of jobs that a request has changed.
 type Count struct {
@@ -336,10 +341,11 @@ func (m *Module) serveRelease(r *route.Request, name string) (any, error) {
 	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
 	delay, errDelay := r.Duration("delay", BackOff, 0, DelayMax)
 	interrupted, errInterrupted := r.Bool("interrupted")
-	if err := cmp.Or(errReceipt, errDelay, errInterrupted); err != nil {
+	permanent, errPermanent := r.Bool("permanent")
+	how := Release{Delay: delay, Error: clipReason(r.Params.Get("error")), Interrupted: interrupted, Permanent: permanent}
+	if err := cmp.Or(errReceipt, errDelay, errInterrupted, errPermanent, how.check()); err != nil {
 		return nil, err
 	}
-	how := Release{Delay: delay, Error: clip(r.Params.Get("error")), Interrupted: interrupted}
 	released, err := m.Release(r.Context(), callerOf(r), name, receipt, how)
 	if err == nil {
 		extendStreak(r, name, receipt.ID)

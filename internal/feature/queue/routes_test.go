@@ -29,9 +29,9 @@ func TestRoutes_TakeAJobThroughAllItsStates(t *testing.T) {
 		claim := q + "/claims/" + h.Get(HeaderReceipt)
 		want("GET"+q+"/claims", `"worker":"w"`)
 		want("PUT"+claim, `"ttl":7`)
-		want("POST"+claim+"/release?error=x"+strings.Repeat("%C3%A9", textBytesMax), `"dead":true`)
+		want("POST"+claim+"/release?error=x"+strings.Repeat("%C3%A9", ReasonBytesMax), `"dead":true`)
 		do("DELETE"+claim, "", http.StatusGone)
-		want("GET"+q+"/dead", `"error":"x`+strings.Repeat("é", textBytesMax/2-1)+`"`)
+		want("GET"+q+"/dead", `"error":"x`+strings.Repeat("é", ReasonBytesMax/2-1)+`"`)
 		want("GET"+q+"/jobs/1", "a=b")
 
 		want("POST"+q+"/retry/1", `"jobs":1`)
@@ -39,6 +39,27 @@ func TestRoutes_TakeAJobThroughAllItsStates(t *testing.T) {
 		do("DELETE"+q+"/claims/"+do("POST"+q+"/take", "", http.StatusOK).Header().Get(HeaderReceipt), "", http.StatusNoContent)
 		want("GET /api/v1/queues", `"total":1`)
 		want("DELETE"+q, `"jobs":0`)
+	})
+}
+
+// The reason has the longest encoding, with which the record must still be readable.
+func TestRoutes_APermanentFailureLeavesTheAttemptsUnused(t *testing.T) {
+	withQueue(t, func(t *testing.T, c client) {
+		do := c.store.Routes(c.module)
+		const q = " /api/v1/queues/q"
+		long := strings.Repeat("%01", 2*ReasonBytesMax)
+		do("POST"+q+"?attempts=7", "job", http.StatusCreated)
+		release := "POST" + q + "/claims/" + do("POST"+q+"/take?worker="+long, "", http.StatusOK).Header().Get(HeaderReceipt) + "/release?permanent=true"
+		do(release+"&delay=1", "", http.StatusBadRequest)
+		do(release+"&interrupted=true", "", http.StatusBadRequest)
+		if body := do(release+"&error="+long, "", http.StatusOK).Body.String(); !strings.Contains(body, `"dead":true`) {
+			t.Errorf("the release yields %s", body)
+		}
+		do("POST"+q+"/retry", "", http.StatusOK)
+		do("POST"+q+"/take", "", http.StatusOK)
+		if body := do("GET"+q+"/claims", "", http.StatusOK).Body.String(); !strings.Contains(body, `"attempts":1,"max_attempts":7`) {
+			t.Errorf("after a retry, the job is %.200s", body)
+		}
 	})
 }
 

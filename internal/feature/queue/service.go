@@ -193,9 +193,9 @@ func (s Service) Renew(ctx context.Context, r *queuepb.RenewRequest) (*queuepb.R
 
 // Release implements queuepb.QueuesServer.
 func (s Service) Release(ctx context.Context, r *queuepb.ReleaseRequest) (*queuepb.ReleaseResponse, error) {
-	how := Release{Delay: time.Duration(r.Delay), Error: clip(string(r.Error)), Interrupted: r.Interrupted}
+	how := Release{Delay: time.Duration(r.Delay), Error: clipReason(string(r.Error)), Interrupted: r.Interrupted, Permanent: r.Permanent}
 	receipt, invalid := ParseReceipt(r.Receipt)
-	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid, checkRange("delay", how.Delay, BackOff, DelayMax))
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid, how.check())
 	if err != nil {
 		return nil, err
 	}

@@ -809,6 +809,7 @@ type ReleaseRequest struct {
 	Delay         int64                  `protobuf:"varint,4,opt,name=delay,proto3" json:"delay,omitempty"` // -1: it doubles with each attempt
 	Error         []byte                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	Interrupted   bool                   `protobuf:"varint,6,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	Permanent     bool                   `protobuf:"varint,7,opt,name=permanent,proto3" json:"permanent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -881,6 +882,13 @@ func (x *ReleaseRequest) GetError() []byte {
 func (x *ReleaseRequest) GetInterrupted() bool {
 	if x != nil {
 		return x.Interrupted
+	}
+	return false
+}
+
+func (x *ReleaseRequest) GetPermanent() bool {
+	if x != nil {
+		return x.Permanent
 	}
 	return false
 }
@@ -1232,14 +1240,15 @@ const file_queue_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x18\n" +
 	"\areceipt\x18\x03 \x01(\tR\areceipt\"#\n" +
 	"\rRenewResponse\x12\x12\n" +
-	"\x04gone\x18\x01 \x01(\bR\x04gone\"\xac\x01\n" +
+	"\x04gone\x18\x01 \x01(\bR\x04gone\"\xca\x01\n" +
 	"\x0eReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x18\n" +
 	"\areceipt\x18\x03 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05delay\x18\x04 \x01(\x03R\x05delay\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\fR\x05error\x12 \n" +
-	"\vinterrupted\x18\x06 \x01(\bR\vinterrupted\"^\n" +
+	"\vinterrupted\x18\x06 \x01(\bR\vinterrupted\x12\x1c\n" +
+	"\tpermanent\x18\a \x01(\bR\tpermanent\"^\n" +
 	"\x0fReleaseResponse\x12\x12\n" +
 	"\x04gone\x18\x01 \x01(\bR\x04gone\x12\x12\n" +
 	"\x04dead\x18\x02 \x01(\bR\x04dead\x12#\n" +

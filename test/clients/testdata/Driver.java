@@ -7,8 +7,10 @@ import io.github.kvorum.Folder;
 import io.github.kvorum.Job;
 import io.github.kvorum.Kvorum;
 import io.github.kvorum.LostException;
+import io.github.kvorum.PermanentException;
 import io.github.kvorum.Registration;
 import io.github.kvorum.RejectedException;
+import io.github.kvorum.RetryException;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.InputStreamReader;
@@ -27,6 +29,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /** The driver of ../drivers_linux_test.go: java Driver URL USER */
@@ -91,7 +94,6 @@ final class Driver {
             case "resolve" -> {
                 return String.join(" ", client.resolve(args.get(0), args.subList(1, args.size())));
             }
-            case "work" -> work(args.get(0), duration(args.get(1)), args.get(2));
             case "lock" -> lock(args.get(0), lockOptions(args.get(1), args.get(2)), args.get(3));
             case "campaign" -> client.campaign(args.get(0), args.get(3), lockOptions(args.get(1), args.get(2)),
                 (fence, check) -> late(() -> awaitFinish(args.get(0), check)));
@@ -102,6 +104,13 @@ final class Driver {
                 say("ran " + args.get(0));
                 if (args.get(2).equals("fail")) throw new IllegalStateException("the job fails");
             });
+            case "work" -> {
+                if (args.size() > 3) work(args.get(0), duration(args.get(1)), args.get(3), duration(args.get(4)));
+                else work(args.get(0), duration(args.get(1)), args.get(2));
+            }
+            case "job" -> {
+                return client.enqueue(args.get(0), "job", Map.of("delay", duration(args.get(1)), "attempts", args.get(2), "id", args.get(3)));
+            }
             case "finish" -> FINISHED.get(args.get(0)).countDown();
             case "check" -> CHECKS.get(args.get(0)).run();
             case "entry" -> {
@@ -118,7 +127,9 @@ final class Driver {
             case "cancel" -> writer.interrupt();
             case "get" -> client.get(args.get(0));
             case "call" -> client.call(args.get(0), args.get(1), Map.of("key", args.get(2)), "");
-            case "enqueue" -> client.enqueue(args.get(0), "job", args.size() > 1 ? Map.of(args.get(1), "1") : Map.of());
+            case "enqueue" -> {
+                return client.enqueue(args.get(0), "job", args.size() > 1 ? Map.of(args.get(1), "1") : Map.of());
+            }
             case "delete" -> client.deleteIf(args.get(0), Long.parseLong(args.get(1)));
             case "many" -> {
                 var jobs = new ArrayList<>(List.of(Job.of("1").id("a\"b"), Job.of("2").id("a\"b")));
@@ -249,11 +260,28 @@ final class Driver {
         }
     }
 
-    private static Void handle(String queue, String job, Kvorum.Claim check) throws InterruptedException {
+    private static void work(String queue, Duration ttl, String timeout, Duration finishWait) {
+        var options = new Kvorum.WorkOptions().ttl(ttl).finishWait(finishWait);
+        if (timeout.isEmpty()) client.work(queue, options, (job, check) -> late(() -> handle(queue, job, check)));
+        else client.work(queue, options.timeout(duration(timeout)), (job, check) -> handle(queue, job, check));
+    }
+
+    private static Void handle(String queue, String job, Kvorum.Claim check) throws Exception {
         CHECKS.put(queue, check);
+        FINISHED.put(queue, new CountDownLatch(1));
         say("ran " + queue + " " + job + " " + check.id() + " " + check.attempt());
         if (job.equals("hold")) Thread.sleep(Long.MAX_VALUE);
         if (job.equals("fail")) throw new IllegalStateException("the job fails");
+        if (job.equals("permanent")) throw new Exception("cannot send", new PermanentException("no such address", new Exception("status 550")));
+        if (job.equals("later")) throw new RetryException("the mailbox is full", Duration.ofHours(1));
+        if (job.equals("wait")) {
+            try {
+                while (!FINISHED.get(queue).await(100, TimeUnit.MILLISECONDS)) check.run();
+            } catch (LostException e) {
+                throw new PermanentException("stopped", e);
+            }
+            lock(queue, lockOptions("60", ""), "plain");
+        }
         return null;
     }
 

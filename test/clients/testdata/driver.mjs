@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { BusyError, Client, ClosedError, ConflictError, LostError, RejectedError } from 'kvorum';
+import { BusyError, Client, ClosedError, ConflictError, LostError, PermanentError, RejectedError, RetryError } from 'kvorum';
 
 const client = new Client(process.argv[2], process.argv[3], {
   logger: { warn: message => console.log(`WARNING ${message}`), error: message => console.log(`ERROR ${message}`) },
@@ -107,14 +107,31 @@ const commands = {
   health: (service, state) => (healths[service] = state),
   withdraw: (service, name) => instances[`${service}/${name}`].close(),
   resolve: async (service, ...tags) => (await client.resolve(service, { tags })).join(' '),
-  work(queue, ttl, style) {
+  job: (queue, delay, attempts, id) => client.enqueue(queue, 'job', { delay: Number(delay), attempts: Number(attempts), id }),
+  work(queue, ttl, style, timeout = '', finishWait = '0') {
+    /** @param {() => void} check */
+    async function wait(check) {
+      let isFinished = false;
+      finishers[queue] = () => (isFinished = true);
+      try {
+        for (; !isFinished; await sleep(100)) check();
+      } catch (cause) {
+        throw new PermanentError('stopped', { cause });
+      }
+      await commands.lock(queue, '60', '', 'plain');
+    }
     const handle = styled(style, (/** @type {string} */ job, /** @type {import('kvorum').Claim} */ check) => {
       checks[queue] = check;
       console.log(`ran ${queue} ${job} ${check.id} ${check.attempt}`);
       if (job === 'fail') throw new Error('the job fails');
       if (job === 'hold') return forever;
+      if (job === 'permanent') {
+        throw new Error('cannot send', { cause: new PermanentError('no such address', { cause: new AggregateError([new Error('status 550')]) }) });
+      }
+      if (job === 'later') throw new RetryError('the mailbox is full', { delay: 3600 });
+      if (job === 'wait') return wait(check);
     });
-    client.work(queue, handle, { ttl: Number(ttl) });
+    client.work(queue, handle, { ttl: Number(ttl), timeout: timeout ? Number(timeout) : undefined, finishWait: Number(finishWait) });
   },
   lock(name, ttl, wait, style) {
     const action = styled(style, async (fence, check) => {

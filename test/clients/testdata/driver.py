@@ -112,16 +112,30 @@ def instance(service: str, name: str, addr: str, weight: str, style: str, *meta:
     instances[service, name] = client.register(service, name, addr, weight=int(weight), meta=pairs, health=health)
 
 
-def work(queue: str, ttl: str, style: str) -> None:
+def work(queue: str, ttl: str, style: str, timeout: str = "", finish_wait: str = "0") -> None:
     def handle(job: bytes, check: Any) -> None:
-        checks[queue] = check
+        checks[queue], finished[queue] = check, threading.Event()
         say(f"ran {queue} {job.decode()} {check.id} {check.attempt}")
         if job == b"hold":
             threading.Event().wait()
         if job == b"fail":
             raise RuntimeError("the job fails")
+        if job == b"permanent":
+            cause = kvorum.PermanentError("no such address")
+            cause.__context__ = OSError("status 550")
+            raise RuntimeError("cannot send") from cause
+        if job == b"later":
+            raise kvorum.RetryError("the mailbox is full", delay=3600)
+        if job == b"wait":
+            try:
+                while not finished[queue].wait(0.1):
+                    check()
+            except kvorum.LostError as error:
+                raise kvorum.PermanentError("stopped") from error
+            lock(queue, "60", "", "plain")
 
-    client.work(queue, styled(style, handle), ttl=number(ttl))
+    limit = float(timeout) if timeout else None
+    client.work(queue, styled(style, handle), ttl=number(ttl), timeout=limit, finish_wait=float(finish_wait))
 
 
 def lock(name: str, ttl: str, wait: str, style: str) -> None:
@@ -180,6 +194,7 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "withdraw": lambda service, name: instances[service, name].close(),
     "resolve": lambda service, *tags: " ".join(client.resolve(service, tags=tags)),
     "work": work,
+    "job": lambda queue, delay, attempts, id: client.enqueue(queue, "job", delay=int(delay), attempts=int(attempts), id=id),
     "lock": lock,
     "campaign": campaign,
     "leader": lambda name: client.leader(name) or "none",

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from ._batch import Enqueued, EnqueueError, Job
 from ._client import Client
 from ._errors import BusyError, ClosedError, ConflictError, Error, LostError, RejectedError, UnavailableError
+from ._failures import PermanentError, RetryError
 from ._folder import Folder
 from ._keys import Entry
 from ._lock import Lock
@@ -28,9 +29,11 @@ __all__ = [
     "Job",
     "Lock",
     "LostError",
+    "PermanentError",
     "Registration",
     "RejectedError",
     "Response",
+    "RetryError",
     "UnavailableError",
 ]
 

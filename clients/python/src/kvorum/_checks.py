@@ -77,6 +77,14 @@ def check_wait(wait: float | None) -> None:
     _require(wait is None or wait >= 0, "wait", wait, "use a number of seconds that is not negative, or None for no limit")
 
 
+def check_limits(timeout: float | None, finish_wait: float) -> None:
+    for what, seconds in ("timeout", 1 if timeout is None else timeout), ("finish_wait", finish_wait):
+        if not isinstance(seconds, int | float):
+            raise TypeError(f"the {what} must be a number of seconds, not {type(seconds).__name__}")
+    _require(timeout is None or timeout > 0, "timeout", timeout, "use a positive number of seconds, or None for no limit")
+    _require(finish_wait >= 0, "finish_wait", finish_wait, "use a number of seconds that is not negative")
+
+
 def machine_tags(tags: Iterable[str]) -> list[str]:
     listed = _list(tags, 32)
     for tag in listed:

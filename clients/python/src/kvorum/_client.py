@@ -1,4 +1,5 @@
 import json
+import math
 import os
 import ssl
 import threading
@@ -23,7 +24,7 @@ from ._subscriber import Subscriber
 from ._tasks import Tasks
 from ._timing import RETRY, TTL
 from ._transport import Response, Transport, bytes_of, path_of
-from ._worker import Claim, Worker
+from ._worker import Claim, Limits, Worker, stop_workers
 
 
 class Client:
@@ -47,6 +48,7 @@ class Client:
         self._tasks = Tasks()
         self._transport = Transport(url, user, ssl_context, self._tasks)
         self._resolver = Resolver(self._transport, self._tasks)
+        self._workers: list[Worker] = []
 
     def call(self, method: str, path: str, body: bytes | str | None = None, retry_for: float = RETRY, **query: Any) -> Response:
         """Send any request to a path below /api/v1/, and repeat it for retry_for seconds.
@@ -269,32 +271,57 @@ class Client:
         """Return the value of the leader of an election, or None if it has none."""
         return read_leader(self._transport, name)
 
-    def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> None:
+    def work(
+        self,
+        queue: str,
+        handle: Callable[[bytes, Claim], object],
+        *,
+        ttl: int = TTL,
+        timeout: float | None = None,
+        finish_wait: float = 0,
+    ) -> None:
         """Call handle(job, check) for one job at a time on a background thread, until close(). Return at once.
 
         check raises LostError when the work must stop; call it at least every 2 s. The job is acknowledged when handle returns.
-        After any exception, including SystemExit, the job is retried and the worker continues. check.id is the job's number, and
-        check.attempt counts its attempts.
+        After any exception, including SystemExit, the job is retried and the worker continues. PermanentError makes the job dead
+        at once, and RetryError sets the delay of the retry. check.id is the job's number, and check.attempt counts its attempts.
 
         Args:
             ttl: The seconds after which another worker gets the job if this process stops renewing its claim.
+            timeout: The seconds after which check raises LostError. If handle has not returned 3 s later, the attempt fails, and
+                the worker continues on another thread.
+            finish_wait: The seconds for which close() lets a running job continue. The client remains usable meanwhile.
         """
         _checks.check_queue(queue)
-        Worker(self._transport, self._tasks, queue, blocking("handle", handle), _checks.check_ttl(ttl)).start()
+        _checks.check_limits(timeout, finish_wait)
+        limits = Limits(_checks.check_ttl(ttl), timeout or math.inf, finish_wait)
+        worker = Worker(self._transport, self._tasks, queue, blocking("handle", handle), limits)
+        worker.start()
+        self._workers.append(worker)
+
+    def _finish_jobs(self) -> None:
+        for worker in stop_workers(self._workers):
+            worker.await_job()
 
     def close(self) -> None:
-        """Interrupt jobs, and withdraw registrations and reports. Wait up to 10 s for that.
+        """Interrupt jobs, and withdraw registrations and reports. Wait up to 10 s for that, after any finish_wait.
 
         Afterwards, requests are no longer repeated, and new locks and background work raise ClosedError. A client that follows
         a folder also closes when the program returns or calls sys.exit(0). A rollout treats any other exit as a crash.
         """
-        self._tasks.close()
-        self._transport.close()
+        try:
+            self._finish_jobs()
+        finally:  # KeyboardInterrupt ends only that wait
+            self._tasks.close()
+            self._transport.close()
 
     def __enter__(self) -> "Client":
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         """Close the client. After a failure, keep its reports, so that a rollout notices the crash."""
-        self._tasks.begin_close(error)
-        self.close()
+        try:
+            self._finish_jobs()
+        finally:
+            self._tasks.begin_close(error)
+            self.close()

@@ -25,7 +25,7 @@ from ._resolver import Selection
 from ._tasks import Tasks, log
 from ._timing import EXIT, RETRY, TTL
 from ._transport import Response, cancellation
-from ._worker import Claim
+from ._worker import Claim, stop_workers
 
 __all__ = ["Client", "Registration"]
 
@@ -39,7 +39,7 @@ class Client:
     """A kvorum.Client for asyncio, with the same arguments, methods and exceptions; help(kvorum.Client) describes them.
 
     Callbacks run on the event loop that has passed them, and may be coroutine functions. Each call has its own copy of the
-    context variables that were set then. When a lock or claim is lost, or the client closes, the task that works under it is
+    context variables that were set then. When a lock or claim is lost, a job times out, or the client closes, its task is
     cancelled. A cancelled request gets no further attempt, but one that was already sent may still be applied.
     """
 
@@ -161,14 +161,24 @@ class Client:
         """Return the value of the leader of an election, or None if it has none."""
         return await self._request(partial(self._client.leader, name))
 
-    def work(self, queue: str, handle: Callable[[bytes, Claim], object], *, ttl: int = TTL) -> Awaitable[None]:
+    def work(
+        self,
+        queue: str,
+        handle: Callable[[bytes, Claim], object],
+        *,
+        ttl: int = TTL,
+        timeout: float | None = None,
+        finish_wait: float = 0,
+    ) -> Awaitable[None]:
         """Run handle(job, check) for one job at a time, until close(). It returns at once, so awaiting it is optional."""
         handling = _OnLoop(self._tasks, "handle", handle)
-        self._client.work(queue, lambda job, check: handling.run(check, job, check), ttl=ttl)
+        self._client.work(
+            queue, lambda job, check: handling.run(check, job, check), ttl=ttl, timeout=timeout, finish_wait=finish_wait
+        )
         return _Done()
 
     async def close(self) -> None:
-        """Cancel jobs, and withdraw registrations and reports. Wait up to 10 s for that."""
+        """Cancel jobs, and withdraw registrations and reports. Wait up to 10 s for that, after any finish_wait."""
         await self.__aexit__(None, None, None)
 
     async def __aenter__(self) -> "Client":
@@ -178,7 +188,11 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         """Close the client. After a failure, keep its reports, so that a rollout notices the crash."""
-        self._tasks.begin_close(error)  # at once, so that no callback starts before the thread does
+        try:
+            if stop_workers(self._client._workers):
+                await _on_thread(self._client._finish_jobs)
+        finally:
+            self._tasks.begin_close(error)  # at once, so that no callback starts before the thread does
         await _on_thread(self._client.close)
         if pool := self._pools.pop(os.getpid(), None):
             pool.shutdown(wait=False)

@@ -154,12 +154,15 @@ func (w *Worker) acknowledge(ctx context.Context, j *Job) error {
 }
 
 func (w *Worker) release(ctx context.Context, j *Job, how queue.Release) (released queue.Released, _ error) {
-	query := url.Values{"error": {how.Error}}
+	query := url.Values{"error": {how.Error[:min(len(how.Error), queue.ReasonBytesMax)]}}
 	if how.Delay != queue.BackOff {
 		query.Set("delay", how.Delay.String())
 	}
 	if how.Interrupted {
 		query.Set("interrupted", "true")
+	}
+	if how.Permanent {
+		query.Set("permanent", "true")
 	}
 	r, err := w.onClaim(ctx, j, func(ctx context.Context, r queue.Receipt) (err error) {
 		released, err = queue.ReleaseAt(ctx, w.Conn.Store, w.Queue, r, how)

@@ -176,7 +176,12 @@ func (w *Worker) reportingContext(ctx context.Context) (context.Context, context
 func (w *Worker) reportFailure(ctx, running context.Context, j *Job, result Result) {
 	w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
 	how := queue.Release{Delay: queue.BackOff, Error: result.Failure.Error(), Interrupted: result.Interrupted}
-	if running.Err() != nil || result.Interrupted {
+	switch {
+	case result.Permanent:
+		how.Permanent = true
+	case result.Delay != nil:
+		how.Delay = *result.Delay
+	case running.Err() != nil || result.Interrupted:
 		how.Delay = 0 // the job is probably not at fault
 	}
 	var released queue.Released
@@ -188,7 +193,9 @@ func (w *Worker) reportFailure(ctx, running context.Context, j *Job, result Resu
 			}
 		}
 	}
-	_ = persist(ctx, release) // otherwise the claim expires
+	if err := persist(ctx, release); err != nil && how.Permanent { // the claim expires
+		w.Logf("job %d may be delivered again: its permanent failure was not confirmed: %v", j.ID, err)
+	}
 	if released.Dead {
 		w.Logf("job %d is dead; to retry it: %s queues retry %s %d", j.ID, w.CLI, w.Queue, j.ID)
 	}
@@ -231,6 +238,10 @@ type Result struct {
 	Failure     error // nil if the job is done
 	Interrupted bool  // the job is not at fault, for example because the worker is stopping
 	Fatal       error // the worker cannot go on
+
+	// These replace the backoff after a failure. They exclude each other, and Interrupted.
+	Permanent bool           // the job is dead at once
+	Delay     *time.Duration // the time until the next attempt
 }
 
 // Unstarted returns the result of an attempt that must not start, because the worker is stopping or the claim is lost.

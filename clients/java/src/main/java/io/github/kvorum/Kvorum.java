@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
 import javax.net.ssl.SSLContext;
 
@@ -38,6 +39,7 @@ public final class Kvorum implements AutoCloseable {
     private final Tasks tasks = new Tasks();
     private final Transport transport;
     private final Resolver resolver;
+    private final List<Worker> workers = new CopyOnWriteArrayList<>();
 
     /**
      * Creates a client without a user.
@@ -731,7 +733,8 @@ public final class Kvorum implements AutoCloseable {
      * Works on one job at a time on a background thread, until {@link #close}. Returns at once.
      *
      * <p>The job is acknowledged when the work returns. After any exception or error, the job is retried and the worker continues.
-     * It pauses between jobs while they keep failing and other workers succeed.
+     * It pauses between jobs while they keep failing and other workers succeed. A {@link PermanentException} makes the job dead at
+     * once, and a {@link RetryException} sets the delay of the retry.
      *
      * @param queue the name of the queue
      * @param work receives the job
@@ -759,10 +762,7 @@ public final class Kvorum implements AutoCloseable {
      * @param handler receives the job
      */
     public void work(String queue, Duration ttl, Handler<String> handler) {
-        Arguments.present("handler", handler);
-        workBytes(queue, ttl, (job, check) -> {
-            handler.run(Text.require(job, "the job", "workBytes"), check);
-        });
+        work(queue, new WorkOptions().ttl(ttl), handler);
     }
 
     /**
@@ -774,6 +774,31 @@ public final class Kvorum implements AutoCloseable {
      */
     public void work(String queue, Duration ttl, Handler.Returning<String> handler) {
         work(queue, ttl, (Handler<String>) handler);
+    }
+
+    /**
+     * Works on jobs as {@link #work(String, Duration, Handler)} does, with options.
+     *
+     * @param queue the name of the queue
+     * @param options such as {@code new WorkOptions().timeout(Duration.ofMinutes(1))}
+     * @param handler receives the job
+     */
+    public void work(String queue, WorkOptions options, Handler<String> handler) {
+        Arguments.present("handler", handler);
+        workBytes(queue, options, (job, check) -> {
+            handler.run(Text.require(job, "the job", "workBytes"), check);
+        });
+    }
+
+    /**
+     * Works on jobs as {@link #work(String, WorkOptions, Handler)} does, and awaits a future that the handler returns.
+     *
+     * @param queue the name of the queue
+     * @param options such as {@code new WorkOptions().timeout(Duration.ofMinutes(1))}
+     * @param handler receives the job
+     */
+    public void work(String queue, WorkOptions options, Handler.Returning<String> handler) {
+        work(queue, options, (Handler<String>) handler);
     }
 
     /**
@@ -826,7 +851,7 @@ public final class Kvorum implements AutoCloseable {
      * @param handler receives the job
      */
     public void workBytes(String queue, Duration ttl, Handler<byte[]> handler) {
-        new Worker(transport, tasks, queue, ttl, handler).start();
+        workBytes(queue, new WorkOptions().ttl(ttl), handler);
     }
 
     /**
@@ -838,6 +863,30 @@ public final class Kvorum implements AutoCloseable {
      */
     public void workBytes(String queue, Duration ttl, Handler.Returning<byte[]> handler) {
         workBytes(queue, ttl, (Handler<byte[]>) handler);
+    }
+
+    /**
+     * Works on jobs as {@link #workBytes(String, Duration, Handler)} does, with options.
+     *
+     * @param queue the name of the queue
+     * @param options such as {@code new WorkOptions().timeout(Duration.ofMinutes(1))}
+     * @param handler receives the job
+     */
+    public void workBytes(String queue, WorkOptions options, Handler<byte[]> handler) {
+        var worker = new Worker(transport, tasks, queue, options, handler);
+        worker.start();
+        workers.add(worker);
+    }
+
+    /**
+     * Works on jobs as {@link #workBytes(String, WorkOptions, Handler)} does, and awaits a future that the handler returns.
+     *
+     * @param queue the name of the queue
+     * @param options such as {@code new WorkOptions().timeout(Duration.ofMinutes(1))}
+     * @param handler receives the job
+     */
+    public void workBytes(String queue, WorkOptions options, Handler.Returning<byte[]> handler) {
+        workBytes(queue, options, (Handler<byte[]>) handler);
     }
 
     /**
@@ -858,7 +907,7 @@ public final class Kvorum implements AutoCloseable {
 
     /**
      * Interrupts jobs through their checks, and withdraws registrations and reports. It waits up to 10 s for that, and ends the
-     * client's threads.
+     * client's threads. Before that, running jobs get the time of {@link WorkOptions#finishWait(Duration)}.
      *
      * <p>Afterwards, requests are no longer repeated, and new locks and background work throw a {@link ClosedException}.
      *
@@ -867,12 +916,24 @@ public final class Kvorum implements AutoCloseable {
      */
     @Override
     public void close() {
+        finishJobs();
         try {
             tasks.close();
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         } finally {
             transport.close();
+        }
+    }
+
+    /** An interrupt ends the wait, but the client must still close. */
+    private void finishJobs() {
+        var stopped = List.copyOf(workers);
+        stopped.forEach(Worker::stop);
+        try {
+            for (var worker : stopped) worker.awaitJob();
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
         }
     }
 
@@ -1294,6 +1355,64 @@ public final class Kvorum implements AutoCloseable {
          */
         public LockOptions minHold(Duration minHold) {
             return new LockOptions(ttl, maxWait, minHold);
+        }
+    }
+
+    /** The options of a worker. It is immutable: each method returns a changed copy. */
+    public static final class WorkOptions {
+        private static final Duration LONGEST = Duration.ofDays(36_500); // its nanoseconds fit into a long
+
+        final Duration ttl;
+        final Duration timeout; // null without a limit
+        final Duration finishWait;
+
+        /** Creates the defaults: a TTL of 10 s, no timeout, and no time to finish. */
+        public WorkOptions() {
+            this(Timing.TTL, null, Duration.ZERO);
+        }
+
+        private WorkOptions(Duration ttl, Duration timeout, Duration finishWait) {
+            this.ttl = ttl;
+            this.timeout = timeout;
+            this.finishWait = finishWait;
+        }
+
+        /**
+         * Sets the time after which the job of a lost worker is delivered again.
+         *
+         * @param ttl whole seconds, from 2 to 86400. Below 10 s, call the check every fifth of it
+         * @return the new options
+         */
+        public WorkOptions ttl(Duration ttl) {
+            Arguments.checkTtl(ttl);
+            return new WorkOptions(ttl, timeout, finishWait);
+        }
+
+        /**
+         * Sets the time after which the check of a job throws. If the handler has not ended 3 s later, the attempt fails, the handler's
+         * thread is interrupted, and the worker continues on another one.
+         *
+         * @param timeout must be positive
+         * @return the new options
+         */
+        public WorkOptions timeout(Duration timeout) {
+            if (Arguments.present("timeout", timeout).compareTo(Duration.ZERO) <= 0) {
+                throw new IllegalArgumentException("the timeout must be positive");
+            }
+            return new WorkOptions(ttl, Timing.min(timeout, LONGEST), finishWait);
+        }
+
+        /**
+         * Sets the time for which {@link Kvorum#close} lets a running job continue. The client remains usable meanwhile.
+         *
+         * @param finishWait may be zero
+         * @return the new options
+         */
+        public WorkOptions finishWait(Duration finishWait) {
+            if (Arguments.present("finishWait", finishWait).isNegative()) {
+                throw new IllegalArgumentException("finishWait must not be negative");
+            }
+            return new WorkOptions(ttl, timeout, Timing.min(finishWait, LONGEST));
         }
     }
 

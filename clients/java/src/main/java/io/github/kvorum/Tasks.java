@@ -105,7 +105,12 @@ final class Tasks {
 
     /** Logs the failure of a callback, with its stack trace if it has one. */
     static void warn(String subject, Throwable failure) {
-        LOG.log(Level.WARNING, subject + ": " + describe(failure), failure.getStackTrace().length > 0 ? failure : null);
+        warnWithTrace(subject + ": " + describe(failure), failure);
+    }
+
+    /** failure may be null. */
+    static void warnWithTrace(String message, Throwable failure) {
+        LOG.log(Level.WARNING, message, failure != null && failure.getStackTrace().length > 0 ? failure : null);
     }
 
     static void warn(String message) {

@@ -1,12 +1,15 @@
 package io.github.kvorum;
 
+import java.math.BigDecimal;
 import java.net.http.HttpHeaders;
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
+import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /**
  * Takes the jobs of a queue one at a time, and reports their results.
@@ -19,32 +22,46 @@ import java.util.concurrent.TimeUnit;
  */
 final class Worker {
     private static final String NEW_STREAK = "new";
+    private static final Duration GRACE = Duration.ofSeconds(3); // after its timeout, in which a handler must stop
 
-    private record Attempt(long id, int attempt, Hold hold) implements Kvorum.Claim {
+    private record Attempt(long id, int attempt, Runnable check) implements Kvorum.Claim {
         @Override
         public void run() {
-            hold.check();
+            check.run();
+        }
+    }
+
+    /** trace may be null. If the attempt was interrupted, the job is not at fault. */
+    private record JobFailure(String reason, Throwable trace, boolean interrupted, Map<String, ?> retry) {
+        static JobFailure interruption(Throwable cause) {
+            return new JobFailure(Failures.reasonOf(cause), null, true, Map.of());
         }
     }
 
     private final Transport transport;
     private final Tasks tasks;
+    private final String queue;
     private final String path;
-    private final Duration ttl;
+    private final Kvorum.WorkOptions options;
     private final Kvorum.Handler<byte[]> handler;
 
+    private volatile Long stopped; // the System.nanoTime of the stop, or null
+    private volatile Event attemptEnded; // null before the first job
+
     // Owned by the task's thread.
+    private final Runner runner;
     private String pendingKey; // of a take without a response, or null
     private String streak = NEW_STREAK;
     private boolean isPausing;
 
-    Worker(Transport transport, Tasks tasks, String queue, Duration ttl, Kvorum.Handler<byte[]> handler) {
+    Worker(Transport transport, Tasks tasks, String queue, Kvorum.WorkOptions options, Kvorum.Handler<byte[]> handler) {
         Arguments.checkQueue(queue);
-        Arguments.checkTtl(ttl);
         this.transport = transport;
         this.tasks = tasks;
+        this.queue = queue;
         this.path = Request.pathOf("queues", queue);
-        this.ttl = ttl;
+        this.options = Arguments.present("options", options);
+        this.runner = new Runner("the handler of " + path);
         this.handler = Arguments.present("handler", handler);
     }
 
@@ -52,18 +69,41 @@ final class Worker {
         tasks.repeat("the worker of " + path, Duration.ZERO, this::step, this::settle);
     }
 
+    /** Starts no further job. */
+    synchronized void stop() {
+        if (stopped == null) stopped = System.nanoTime();
+    }
+
+    /**
+     * After stop, waits for the running job for as long as it may continue. Call it before the rest of the client closes, because the
+     * job may need that, for example for a lock.
+     */
+    void awaitJob() throws InterruptedException {
+        var ended = attemptEnded;
+        if (ended != null && !isInterrupted()) ended.await(options.finishWait.minus(Timing.since(stopped)));
+    }
+
+    private boolean isInterrupted() {
+        return tasks.closing.isSet() || (stopped != null && Timing.since(stopped).compareTo(options.finishWait) >= 0);
+    }
+
     private void step() throws Kvorum.Failure, InterruptedException {
+        if (stopped != null) {
+            tasks.closing.await(Timing.WAIT);
+            return;
+        }
         if (pendingKey == null) pendingKey = UUID.randomUUID().toString();
         process(take().with("wait", Timing.WAIT).retryFor(Timing.BRIEF_RETRY).abortable(true));
     }
 
     /** Returns the job that a take without a response may have claimed. */
     private void settle() throws Kvorum.Failure, InterruptedException {
+        runner.close();
         if (pendingKey != null) process(take().asFinal());
     }
 
     private Request take() {
-        return new Request("POST", path + "/take").with("ttl", ttl).with("worker", ThisProcess.NAME).key(pendingKey);
+        return new Request("POST", path + "/take").with("ttl", options.ttl).with("worker", ThisProcess.NAME).key(pendingKey);
     }
 
     private void process(Request take) throws Kvorum.Failure, InterruptedException {
@@ -76,32 +116,68 @@ final class Worker {
         long granted = sent + TimeUnit.MILLISECONDS.toNanos(job.headers().firstValueAsLong("Kvorum-Waited-Ms").orElse(0));
         long id = job.headers().firstValueAsLong("Kvorum-Job").orElse(0);
         int attempt = (int) job.headers().firstValueAsLong("Kvorum-Attempt").orElse(0);
-        Optional<Throwable> failure;
-        boolean interrupted;
-        try (var hold = Hold.start(transport, tasks.closing, claim, ttl, granted)) {
-            failure = Tasks.failureOf(() -> handler.run(job.body(), new Attempt(id, attempt, hold)));
-            interrupted = tasks.closing.isSet();
+        Optional<JobFailure> failure;
+        attemptEnded = new Event(); // before the check for a stop, which otherwise might not wait for this job
+        try (var hold = Hold.start(transport, tasks.closing, claim, options.ttl, granted)) {
+            if (stopped != null) throw new LostException(claim, "the client is closing");
+            failure = attempt(job.body(), id, attempt, claim, hold);
         } catch (Kvorum.Failure | LostException e) { // the job has not started
-            failure = Optional.of(e);
-            interrupted = true;
+            failure = Optional.of(JobFailure.interruption(e));
+        } finally {
+            attemptEnded.set();
         }
-        if (failure.isEmpty()) {
-            streak = NEW_STREAK;
-            isPausing = false;
-            report(new Request("DELETE", claim));
+        if (failure.isPresent()) {
+            release(claim, id, attempt, failure.get());
             return;
         }
-        var subject = "job " + id + " of " + path + " failed";
-        var text = Tasks.describe(failure.get());
-        var release = new Request("POST", claim + "/release").with("error", text).with("interrupted", interrupted);
-        if (interrupted) {
-            Tasks.warn(subject + ": " + text);
-            report(release);
-        } else {
-            Tasks.warn(subject, failure.get());
-            var released = report(release.header("Kvorum-Streak", streak));
-            if (released.isPresent()) extendStreak(released.get());
+        streak = NEW_STREAK;
+        isPausing = false;
+        report(new Request("DELETE", claim));
+    }
+
+    /** Runs the handler within its time limit. */
+    private Optional<JobFailure> attempt(byte[] body, long id, int attempt, String claim, Hold hold) throws InterruptedException {
+        long began = System.nanoTime();
+        Runnable check = () -> {
+            hold.check();
+            if (hasTimedOut(began)) throw new LostException(claim, "the job has reached its time limit");
+            if (isInterrupted()) throw new LostException(claim, "the client is closing");
+        };
+        Kvorum.Action handle = () -> handler.run(body, new Attempt(id, attempt, check));
+        Optional<Throwable> thrown;
+        try {
+            thrown = options.timeout == null ? Tasks.failureOf(handle) : runner.run(handle, options.timeout.plus(GRACE));
+        } catch (TimeoutException e) {
+            return Optional.of(new JobFailure(timedOut() + ", and the handler is still running", null, false, Map.of()));
         }
+        return thrown.map(e -> {
+            if (hasTimedOut(began)) return new JobFailure(timedOut() + ": " + Failures.reasonOf(e), e, false, Map.of());
+            if (isInterrupted()) return JobFailure.interruption(e);
+            // A handler may have wrapped the loss of its claim like any other error, but the job is not at fault.
+            boolean isHeld = Tasks.failureOf(hold::check).isEmpty();
+            return new JobFailure(Failures.reasonOf(e), e, false, isHeld ? Failures.retryOf(e) : Map.of());
+        });
+    }
+
+    private boolean hasTimedOut(long began) {
+        return options.timeout != null && Timing.since(began).compareTo(options.timeout) >= 0;
+    }
+
+    private String timedOut() {
+        return "timed out after " + BigDecimal.valueOf(options.timeout.toMillis(), 3).stripTrailingZeros().toPlainString() + " s";
+    }
+
+    private void release(String claim, long id, int attempt, JobFailure failure) throws Kvorum.Failure, InterruptedException {
+        var subject = "job " + id + " of " + path;
+        Tasks.warnWithTrace("attempt " + attempt + " of " + subject + " failed: " + failure.reason, failure.trace);
+        var release = new Request("POST", claim + "/release").with("error", failure.reason).with("interrupted", failure.interrupted);
+        if (!failure.interrupted) release.header("Kvorum-Streak", streak);
+        var released = report(release.with(failure.retry));
+        if (released.isEmpty()) return;
+        if (Boolean.TRUE.equals(Json.parseObject(released.get().body()).get("dead"))) {
+            Tasks.warn(subject + " is dead; to retry it: kvorum queues retry " + queue + " " + id);
+        }
+        if (!failure.interrupted) extendStreak(released.get().headers());
     }
 
     private void extendStreak(HttpHeaders released) throws InterruptedException {
@@ -116,15 +192,15 @@ final class Worker {
     }
 
     /**
-     * Ends a claim, and returns the headers of the response unless that is a rejection. A claim outlasts an outage of the cluster, so
+     * Ends a claim, and returns the response unless that is a rejection. A claim outlasts an outage of the cluster, so
      * the retries continue until the client closes.
      */
-    private Optional<HttpHeaders> report(Request result) throws Kvorum.Failure, InterruptedException {
+    private Optional<HttpResponse<String>> report(Request result) throws Kvorum.Failure, InterruptedException {
         try {
             try {
-                return Optional.of(transport.send(result.retryFor(ChronoUnit.FOREVER.getDuration())).headers());
+                return Optional.of(transport.send(result.retryFor(ChronoUnit.FOREVER.getDuration())));
             } catch (UnavailableException e) {
-                return Optional.of(transport.send(result.asFinal()).headers());
+                return Optional.of(transport.send(result.asFinal()));
             }
         } catch (RejectedException e) {
             Tasks.logFailure("the result of a job was not confirmed, so it may run again", e);
