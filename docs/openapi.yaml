@@ -199,6 +199,7 @@ paths:
           description: The key was changed.
           headers:
             Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
+            Kvorum-Idempotency-Scope: {schema: {type: string}, description: 'Changes when the cluster forgets all Idempotency-Keys, as at a restore.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
           description: The token does not hold the lock, or a condition is false.
@@ -224,6 +225,7 @@ paths:
           description: The key was changed.
           headers:
             Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
+            Kvorum-Idempotency-Scope: {schema: {type: string}, description: 'Changes when the cluster forgets all Idempotency-Keys, as at a restore.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
           description: The token does not hold the lock, or a condition is false.
@@ -370,6 +372,7 @@ paths:
           description: Success.
           headers:
             Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
+            Kvorum-Idempotency-Scope: {schema: {type: string}, description: 'Changes when the cluster forgets all Idempotency-Keys, as at a restore.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Deletion'}}}
         "412":
           description: A condition is false.
@@ -422,6 +425,7 @@ paths:
           headers:
             ETag: {schema: {type: string}, description: Identifies this version of the key.}
             Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
+            Kvorum-Idempotency-Scope: {schema: {type: string}, description: 'Changes when the cluster forgets all Idempotency-Keys, as at a restore.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
           description: A condition is false.

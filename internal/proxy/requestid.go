@@ -19,7 +19,9 @@ func (f *forwarder) invoke(ctx context.Context, path string, in, out any, o ...g
 	var header metadata.MD
 	err := f.up.Invoke(ctx, path, in, out, append(o, grpc.Header(&header))...)
 	if result := header[extension.ResultHeader]; result != nil {
-		_ = grpc.SetHeader(ctx, metadata.MD{extension.ResultHeader: result}) // the client may have left
+		honored := metadata.MD{extension.ResultHeader: result}
+		honored.Set(extension.ScopeHeader, header[extension.ScopeHeader]...)
+		_ = grpc.SetHeader(ctx, honored) // the client may have left
 	}
 	return err
 }

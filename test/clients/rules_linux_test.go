@@ -51,9 +51,10 @@ var rules = []rule{
 	{name: "uncertain writes", check: checkUncertainWrites, except: "go"},        // it does not use HTTP
 	{name: "a cancelled write", check: checkCancelledWrite, except: "python go"}, // test_aio.py has Python's
 	{name: "a lost response to a fenced write", check: checkRepeatedFencedWrite, except: "go"},
-	{name: "bytes that are not text", check: checkBinary, except: "go"},             // it delivers only bytes
-	{name: "an unknown option", check: checkUnknownOption, except: "go"},            // it does not compile
-	{name: "ignorable arguments", check: checkSignatures, except: "python java go"}, // these languages check them
+	{name: "a swap that is repeated after a restore", check: checkSwapAcrossRestore, except: "go"}, // it sends a position
+	{name: "bytes that are not text", check: checkBinary, except: "go"},                            // it delivers only bytes
+	{name: "an unknown option", check: checkUnknownOption, except: "go"},                           // it does not compile
+	{name: "ignorable arguments", check: checkSignatures, except: "python java go"},                // these languages check them
 	{name: "a broken worker", check: checkBrokenWorker},
 	{name: "the options of a job", check: checkJobOptions},
 	{name: "a lost response to an enqueue", check: checkRepeatedEnqueue, except: "go"}, // test/queues has its protocol

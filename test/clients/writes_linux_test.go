@@ -4,6 +4,7 @@ package clients
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -13,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
@@ -127,6 +129,38 @@ func checkRepeatedFencedWrite(d driver) {
 		d.t.Errorf("got %s", text)
 	}
 	d.says("ok c ", "entry", key)
+}
+
+// checkSwapAcrossRestore gives each attempt a key of its own, so that the cluster recognizes no repetition, as after a restore. A
+// repetition then conflicts with its first attempt. Only within the known scope does a conflict prove that no attempt was applied.
+func checkSwapAcrossRestore(d driver) {
+	target, err := url.Parse(d.url)
+	cluster.Must(d.t, err)
+	var losesResponse, isRestored atomic.Bool
+	server := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(target)
+			r.Out.Header.Set("Idempotency-Key", rand.Text())
+		},
+		ModifyResponse: func(r *http.Response) error {
+			if losesResponse.Swap(false) {
+				r.StatusCode, r.Header = http.StatusGatewayTimeout, http.Header{}
+			} else if isRestored.Load() {
+				r.Header.Set(extension.ScopeHeader, "restored")
+			}
+			return nil
+		},
+	})
+	defer server.Close()
+	other := d.another(server.URL)
+	swap := func(key string) []string {
+		losesResponse.Store(true)
+		return []string{"put", d.folder() + key, "value", "0"}
+	}
+	other.says(mayBeApplied, swap("a")...) // it knows no scope yet
+	other.want("conflict", swap("a")...)
+	isRestored.Store(true)
+	other.says(mayBeApplied, swap("b")...)
 }
 
 // checkInvalidJob requires the index of a job in the call, although it is not in the first request.

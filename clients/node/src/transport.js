@@ -33,6 +33,7 @@ class Transport {
   #credentials;
   #closing;
   /** @type {Record<string, string>} */ #login;
+  /** @type {unknown} */ #scope; // the last Kvorum-Idempotency-Scope
 
   /**
    * @param {string | URL} url
@@ -67,10 +68,11 @@ class Transport {
     const closing = options.abortable ? this.#closing : undefined;
     const attempt = { method, headers, body, timeout: timeout + secondsOf(query.wait), signal, closing, ref };
     const deadline = now() + retryFor;
+    const scope = this.#scope;
     for (let delay = 0.05, mayBeApplied = false; ; delay = Math.min(2 * delay, 0.5)) {
       signal?.throwIfAborted();
       try {
-        return await this.#attempt(url, attempt);
+        return await this.#attempt(url, attempt, scope);
       } catch (error) {
         signal?.throwIfAborted();
         if (!mayBeApplied && error instanceof RejectedError) coversAllAttempts.add(error);
@@ -138,16 +140,20 @@ class Transport {
   /**
    * @param {URL} url
    * @param {Attempt} attempt
+   * @param {unknown} scope before the first attempt
    * @returns {Promise<Response & {status: number}>}
    */
-  async #attempt(url, attempt) {
+  async #attempt(url, attempt, scope) {
     const request = `${attempt.method} ${url.pathname}`;
     const { status, headers, body } = await this.#connections.exchange(url, attempt).catch(cause => {
       throw new UnavailableError(`${request}: ${cause.message || cause.code || describe(cause)}`, { cause });
     });
+    this.#scope = headers['kvorum-idempotency-scope'] ?? this.#scope;
     if (status >= 300) {
       const error = errorOf(request, status, body);
-      if (status === 412 && headers['kvorum-idempotency']) coversAllAttempts.add(error); // the cluster has recorded the false condition
+      // In another scope, as after a restore, the cluster has forgotten any earlier attempt, whose write may be what fails the condition.
+      const isRecorded = scope ? headers['kvorum-idempotency-scope'] === scope : headers['kvorum-idempotency'] === 'repeated';
+      if (status === 412 && isRecorded) coversAllAttempts.add(error);
       throw error;
     }
     return {

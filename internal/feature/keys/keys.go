@@ -61,14 +61,14 @@ func (m Module) Routes() []route.Route {
 			Parameters:     append(key, route.Duration("ttl", "Time after which the key is deleted, unless it is written again.")),
 			RequestHeaders: writeHeaders, Body: route.RawBody(m.valueBytesMax),
 			Serve: withKey(m.put), Needs: needs(permission.Write), Returns: apiclient.Written{},
-			Headers:  []route.Parameter{version, route.IdempotencyResult},
+			Headers:  []route.Parameter{version, route.IdempotencyResult, route.IdempotencyScope},
 			Statuses: map[int]string{412: unmet, 413: "The request is too large.", 429: "A quota is reached."},
 		},
 		{
 			Pattern: "DELETE /api/v1/kv", Name: "deleteKey", Summary: "Delete a key, if it exists",
 			Parameters: key, RequestHeaders: writeHeaders,
 			Serve: withKey(remove), Needs: needs(permission.Write), Returns: apiclient.Deletion{},
-			Headers:  []route.Parameter{route.IdempotencyResult},
+			Headers:  []route.Parameter{route.IdempotencyResult, route.IdempotencyScope},
 			Statuses: map[int]string{412: unmet},
 		},
 		{

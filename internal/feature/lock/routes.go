@@ -84,13 +84,13 @@ func (m *Module) Routes() []route.Route {
 			Pattern: "PUT /api/v1/fenced", Name: "fencedPut", Summary: "Write a key while a token holds a lock",
 			Parameters: fenced, RequestHeaders: fencedHeaders, Body: route.RawBody(valueBytesMax),
 			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
-			Headers: []route.Parameter{route.IdempotencyResult},
+			Headers: []route.Parameter{route.IdempotencyResult, route.IdempotencyScope},
 		},
 		{
 			Pattern: "DELETE /api/v1/fenced", Name: "fencedDelete", Summary: "Delete a key while a token holds a lock",
 			Parameters: fenced, RequestHeaders: fencedHeaders,
 			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
-			Headers: []route.Parameter{route.IdempotencyResult},
+			Headers: []route.Parameter{route.IdempotencyResult, route.IdempotencyScope},
 		},
 	})
 }

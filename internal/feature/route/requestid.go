@@ -18,6 +18,7 @@ var (
 		Text("Kvorum-Position", "Rejects an attempt that arrives after its Idempotency-Key may have been forgotten."),
 	}
 	IdempotencyResult = Text("Kvorum-Idempotency", "Present if the Idempotency-Key was honored: executed or repeated.")
+	IdempotencyScope  = Text("Kvorum-Idempotency-Scope", "Changes when the cluster forgets all Idempotency-Keys, as at a restore.")
 )
 
 // Once returns the client for the one write that carries the request's Idempotency-Key, if it has any. That write must
@@ -29,7 +30,7 @@ func (r *Request) Repeated() bool {
 	return r.Writer.Header().Get(extension.ResultHeader) == requestid.Repeated
 }
 
-// onceConn gives calls the ID of an HTTP request, and copies their result header to its response.
+// onceConn gives calls the ID of an HTTP request, and copies their result headers to its response.
 type onceConn struct {
 	grpc.ClientConnInterface
 	request *Request
@@ -43,8 +44,10 @@ func (c onceConn) Invoke(ctx context.Context, method string, in, out any, o ...g
 	}
 	var header metadata.MD
 	err := c.ClientConnInterface.Invoke(ctx, method, in, out, append(o, grpc.Header(&header))...)
-	if result := header[extension.ResultHeader]; len(result) > 0 {
-		c.request.Writer.Header().Set(extension.ResultHeader, result[0])
+	for _, name := range []string{extension.ResultHeader, extension.ScopeHeader} {
+		if values := header[name]; len(values) > 0 {
+			c.request.Writer.Header().Set(name, values[0])
+		}
 	}
 	return err
 }

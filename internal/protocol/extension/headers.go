@@ -22,7 +22,7 @@ const (
 	ResponseMemoryHeader = "kvorum-response-memory"
 )
 
-// Headers of writes. Package requestid defines the request ID, whose own header has a standard name. The first three are also HTTP
+// Headers of writes. Package requestid defines the request ID, whose own header has a standard name. The first four are also HTTP
 // headers.
 const (
 	// PositionHeader (client to member) has a requestid.Position, which is the same in every attempt of a write. The client learns
@@ -31,6 +31,10 @@ const (
 
 	// ResultHeader (server to client) says that the request ID was honored. Its value is requestid.Executed or requestid.Repeated.
 	ResultHeader = "kvorum-idempotency"
+
+	// ScopeHeader (server to client) accompanies ResultHeader. It has the history of a requestid.Position, and so changes when the
+	// cluster loses all records of requests. A client without a position can thus tell whether a result covers its earlier attempts.
+	ScopeHeader = "kvorum-idempotency-scope"
 
 	// RepetitionHeader (client to server) marks a call that may follow an attempt whose response was lost. Only a call that would
 	// otherwise wait before it writes needs it.

@@ -45,6 +45,7 @@ class Transport:
         self._root = urlsplit(url).path.rstrip("/") + "/api/v1/"
         self._login = {"Authorization": "Basic " + base64.b64encode(user.encode()).decode()} if user else {}
         self._tasks = tasks
+        self._scope: str | None = None  # the last Kvorum-Idempotency-Scope
 
     def send(
         self,
@@ -72,12 +73,12 @@ class Transport:
         timeout += _seconds(query.get("wait", 0))
         cancel = threading.Event() if final else self._tasks.closing
         deadline, pause, may_be_applied = time.monotonic() + retry_for, 0.05, False
-        pid = os.getpid()
+        pid, scope = os.getpid(), self._scope
         while True:
             _green.halt_if_copied(pid)
             _check_cancellation()
             try:
-                return self._attempt(method, target, content, headers, timeout, abortable)
+                return self._attempt(method, target, content, headers, timeout, abortable, scope)
             except RejectedError as error:
                 error._covers_all_attempts |= not may_be_applied
                 raise
@@ -123,7 +124,14 @@ class Transport:
         self._connections.close()
 
     def _attempt(
-        self, method: str, target: str, body: bytes | None, headers: dict[str, str], timeout: float, abortable: bool
+        self,
+        method: str,
+        target: str,
+        body: bytes | None,
+        headers: dict[str, str],
+        timeout: float,
+        abortable: bool,
+        scope: str | None,
     ) -> Response:
         request, pid = f"{method} {target.partition('?')[0]}", os.getpid()
         try:
@@ -133,8 +141,11 @@ class Transport:
                 _green.halt_if_copied(pid)  # a copy would offer its parent's connection for reuse
         except (OSError, HTTPException) as cause:
             raise UnavailableError(0, f"{request}: {describe(cause)}") from cause
+        self._scope = response.headers.get("Kvorum-Idempotency-Scope", self._scope)
         if response.status >= 300:
-            raise _error(request, response.status, response.headers, content)
+            error = _error(request, response.status, content)
+            error._covers_all_attempts = response.status == 412 and _is_recorded(response.headers, scope)
+            raise error
         return Response(content, response.headers)
 
 
@@ -212,7 +223,15 @@ def _is_transient(status: int) -> bool:
     return status in (408, 499) or (status >= 500 and status not in (501, 507))
 
 
-def _error(request: str, status: int, headers: HTTPMessage, body: bytes) -> Error:
+def _is_recorded(headers: HTTPMessage, scope: str | None) -> bool:
+    """Return whether the cluster has recorded a response as the outcome of all attempts, given the scope before the first one.
+
+    In another scope, as after a restore, the cluster has forgotten any earlier attempt, whose write may fail the condition.
+    """
+    return headers["Kvorum-Idempotency-Scope"] == scope if scope else headers["Kvorum-Idempotency"] == "repeated"
+
+
+def _error(request: str, status: int, body: bytes) -> Error:
     try:
         details = json.loads(body)
         text = details["error"]
@@ -221,6 +240,4 @@ def _error(request: str, status: int, headers: HTTPMessage, body: bytes) -> Erro
     except (ValueError, KeyError, TypeError):  # the response of a load balancer, for example
         details, text = {}, f"status {status} {body[:200].decode(errors='replace')}".strip()
     kind = UnavailableError if _is_transient(status) else RejectedError
-    error = kind(status, f"{request}: {text}", details)
-    error._covers_all_attempts = status == 412 and "Kvorum-Idempotency" in headers  # the cluster has recorded the false condition
-    return error
+    return kind(status, f"{request}: {text}", details)

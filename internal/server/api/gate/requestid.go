@@ -3,6 +3,7 @@ package gate
 import (
 	"cmp"
 	"context"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -90,21 +91,17 @@ func (a *recordAges) observe(records state.Requests, now time.Time) time.Duratio
 }
 
 // reportHonored tells the client of a call that the cluster has a record of the ID that it has chosen.
-func reportHonored(ctx context.Context, repeated bool) {
+func (r *RequestIDs) reportHonored(ctx context.Context, repeated bool) {
 	if id, _ := rpc.Header(ctx, requestid.Header); !requestid.Chosen(id) {
 		return
 	}
-	header := executedHeader
+	result := requestid.Executed
 	if repeated {
-		header = repeatedHeader
+		result = requestid.Repeated
 	}
-	_ = grpc.SetHeader(ctx, header) // the client may have left
+	scope := strconv.FormatUint(state.RequestsOf(r.backend.View()).End.History, 16)
+	_ = grpc.SetHeader(ctx, metadata.Pairs(extension.ResultHeader, result, extension.ScopeHeader, scope)) // the client may have left
 }
-
-var (
-	executedHeader = metadata.Pairs(extension.ResultHeader, requestid.Executed)
-	repeatedHeader = metadata.Pairs(extension.ResultHeader, requestid.Repeated)
-)
 
 func (r *RequestIDs) sample() *recordsSample {
 	now := time.Now()

@@ -233,7 +233,7 @@ func errorOf(kind state.Kind, out *state.Outcome) error {
 func (ws *Writes) conclude(ctx context.Context, kind state.Kind, began time.Time, out *state.Outcome, err error) error {
 	if err == nil {
 		if out.Recorded || out.Recalled {
-			reportHonored(ctx, out.Recalled)
+			ws.ids.reportHonored(ctx, out.Recalled)
 		}
 		err = errorOf(kind, out)
 	}

@@ -5,6 +5,7 @@ import static java.util.stream.Collectors.joining;
 
 import java.net.ConnectException;
 import java.net.URI;
+import java.net.http.HttpHeaders;
 import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse;
@@ -22,10 +23,13 @@ import javax.net.ssl.SSLContext;
 
 /** Sends requests, and repeats them after transient failures. */
 final class Transport {
+    private static final String SCOPE = "Kvorum-Idempotency-Scope";
+
     private final Connections connections;
     private final String root;
     private final String authorization; // null without a user
     private final Event closing;
+    private volatile String lastScope; // null until a response has one
 
     Transport(String url, String user, SSLContext tls, Event closing) {
         if (!url.matches("(?i)https?://.+") || URI.create(url).getHost() == null) {
@@ -62,9 +66,10 @@ final class Transport {
         var cancel = request.isFinal ? new Event() : closing;
         long began = System.nanoTime();
         boolean mayBeApplied = false;
+        var scope = lastScope;
         for (long pauseMillis = 50; ; pauseMillis = Math.min(2 * pauseMillis, 500)) {
             try {
-                return attempt(request, handler);
+                return attempt(request, handler, scope);
             } catch (RejectedException e) {
                 if (!request.isWrite || !mayBeApplied || e.coversAllAttempts) throw e;
                 var message = "the write may have been applied, although its repetition has failed: " + e.getMessage();
@@ -77,7 +82,7 @@ final class Transport {
         }
     }
 
-    private <T> HttpResponse<T> attempt(Request request, BodyHandler<T> handler) throws Kvorum.Failure, InterruptedException {
+    private <T> HttpResponse<T> attempt(Request request, BodyHandler<T> handler, String scope) throws Kvorum.Failure, InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();
         var message = HttpRequest.newBuilder(URI.create(root + request.target()))
             .method(request.method, BodyPublishers.ofByteArray(request.body))
@@ -87,7 +92,8 @@ final class Transport {
         var timeout = request.attemptTimeout();
         try {
             var response = connections.exchange(message.build(), handler, timeout, request.isAbortable ? closing : null);
-            if (response.statusCode() >= 300) throw failure(request, response);
+            response.headers().firstValue(SCOPE).ifPresent(value -> lastScope = value);
+            if (response.statusCode() >= 300) throw failure(request, response, scope);
             return response;
         } catch (ExecutionException e) {
             throw new UnavailableException(0, request + ": " + e.getCause(), e.getCause());
@@ -96,7 +102,7 @@ final class Transport {
         }
     }
 
-    private static Kvorum.Failure failure(Request request, HttpResponse<?> response) {
+    private static Kvorum.Failure failure(Request request, HttpResponse<?> response, String scope) {
         int status = response.statusCode();
         var body = response.body() instanceof byte[] bytes ? new String(bytes, UTF_8) : String.valueOf(response.body());
         Map<String, Object> details;
@@ -114,8 +120,16 @@ final class Transport {
         var message = request + ": " + text;
         if (isTransient(status)) return new UnavailableException(status, message, null);
         var rejection = new RejectedException(status, message, details);
-        rejection.coversAllAttempts = status == 412 && response.headers().firstValue("Kvorum-Idempotency").isPresent();
+        rejection.coversAllAttempts = status == 412 && isRecorded(response.headers(), scope);
         return rejection;
+    }
+
+    /**
+     * Returns whether the cluster has recorded a response as the outcome of all attempts, given the scope before the first one. In another
+     * scope, as after a restore, the cluster has forgotten any earlier attempt, whose write may be what fails the condition.
+     */
+    private static boolean isRecorded(HttpHeaders headers, String scope) {
+        return scope == null ? headers.allValues("Kvorum-Idempotency").contains("repeated") : headers.allValues(SCOPE).contains(scope);
     }
 
     /** Returns whether a status leaves the outcome unknown. A balancer may send any of these after it has forwarded the request. */
