@@ -109,7 +109,13 @@ func checkFinishWait(d driver) {
 	d.prints("ran " + d.id + " wait")
 	d.prints("ran " + hurried.id + " wait")
 
+	d.want("ok", "instance", d.id, "a", "127.0.0.1:1", "100", "none")
+	d.awaitInstances(`"id":"a"`)
+
 	closed := d.send("close")
+	if d.name != "go" { // it withdraws an instance when the context of Register ends
+		d.admin.Await("GET services/"+d.id+"?all", `"instances":[]`)
+	}
 	d.admin.Await("GET queues/"+hurried.id, `"waiting":1,"claimed":0,"delayed":0,"dead":0`)
 	d.want("ok", "check", d.id)
 	d.want("ok", "finish", d.id)

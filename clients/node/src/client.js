@@ -42,6 +42,7 @@ class Client {
   #transport;
   #resolver;
   /** @type {Worker[]} */ #workers = [];
+  /** @type {Registration[]} */ #registrations = [];
 
   /**
    * @param {string | URL} url
@@ -171,7 +172,9 @@ class Client {
     checkWeight(weight);
     const query = { addr, tag: instanceTags(options), weight, meta: metaPairs(meta) };
     const check = health === undefined ? undefined : awaited('health', health);
-    return new Registration(this.#transport, this.#tasks, pathOf('services', service, instance), query, check);
+    const registration = new Registration(this.#transport, this.#tasks, pathOf('services', service, instance), query, check);
+    this.#registrations.push(registration);
+    return registration;
   }
 
   /** @type {api.Client['resolve']} */
@@ -219,7 +222,8 @@ class Client {
   async close() {
     checkCall('close', arguments);
     const finishing = this.#workers.flatMap(worker => worker.stop() ?? []);
-    if (finishing.length > 0) await Promise.all(finishing); // otherwise, the client closes before this call returns
+    // A stopping service must not stay listed while its jobs finish. Without such jobs, the client closes before this call returns.
+    if (finishing.length > 0) await Promise.all([...finishing, ...this.#registrations.map(registration => registration.close())]);
     await this.#tasks.close();
     this.#transport.close();
   }

@@ -49,6 +49,7 @@ class Client:
         self._transport = Transport(url, user, ssl_context, self._tasks)
         self._resolver = Resolver(self._transport, self._tasks)
         self._workers: list[Worker] = []
+        self._registrations: list[Registration] = []
 
     def call(self, method: str, path: str, body: bytes | str | None = None, retry_for: float = RETRY, **query: Any) -> Response:
         """Send any request to a path below /api/v1/, and repeat it for retry_for seconds.
@@ -228,7 +229,9 @@ class Client:
         pairs = None if meta is None else _checks.meta_pairs(meta)
         query = {"addr": addr, "tag": _checks.instance_tags(tags), "weight": _checks.check_weight(weight), "meta": pairs}
         check = None if health is None else blocking("health", health)
-        return Registration(self._transport, self._tasks, service, instance, query, check)
+        registration = Registration(self._transport, self._tasks, service, instance, query, check)
+        self._registrations.append(registration)
+        return registration
 
     def resolve(self, service: str, *, tags: Iterable[str] = ()) -> list[str]:
         """Return the addresses of a service's healthy instances that have all the tags, or the last known ones during an outage.
@@ -300,11 +303,14 @@ class Client:
         self._workers.append(worker)
 
     def _finish_jobs(self) -> None:
-        for worker in stop_workers(self._workers):
+        if finishing := stop_workers(self._workers):
+            for registration in list(self._registrations):  # a stopping service must not stay listed while it waits
+                registration.close()
+        for worker in finishing:
             worker.await_job()
 
     def close(self) -> None:
-        """Interrupt jobs, and withdraw registrations and reports. Wait up to 10 s for that, after any finish_wait.
+        """Withdraw registrations, interrupt jobs after their finish_wait, and withdraw reports. Wait up to 10 s more for that.
 
         Afterwards, requests are no longer repeated, and new locks and background work raise ClosedError. A client that follows
         a folder also closes when the program returns or calls sys.exit(0). A rollout treats any other exit as a crash.

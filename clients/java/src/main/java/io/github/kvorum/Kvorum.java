@@ -40,6 +40,7 @@ public final class Kvorum implements AutoCloseable {
     private final Transport transport;
     private final Resolver resolver;
     private final List<Worker> workers = new CopyOnWriteArrayList<>();
+    private final List<Registration> registrations = new CopyOnWriteArrayList<>();
 
     /**
      * Creates a client without a user.
@@ -581,7 +582,9 @@ public final class Kvorum implements AutoCloseable {
      * @return the registration, which can withdraw this instance alone
      */
     public Registration register(String service, String instance, String addr, RegisterOptions options) {
-        return new Registration(transport, service, instance, addr, Arguments.present("options", options)).start(tasks);
+        var registration = new Registration(transport, service, instance, addr, Arguments.present("options", options)).start(tasks);
+        registrations.add(registration);
+        return registration;
     }
 
     /**
@@ -906,8 +909,8 @@ public final class Kvorum implements AutoCloseable {
     }
 
     /**
-     * Interrupts jobs through their checks, and withdraws registrations and reports. It waits up to 10 s for that, and ends the
-     * client's threads. Before that, running jobs get the time of {@link WorkOptions#finishWait(Duration)}.
+     * Withdraws registrations, and gives running jobs the time of {@link WorkOptions#finishWait(Duration)}. It then interrupts them
+     * through their checks, withdraws reports, waits up to 10 s for that, and ends the client's threads.
      *
      * <p>Afterwards, requests are no longer repeated, and new locks and background work throw a {@link ClosedException}.
      *
@@ -930,6 +933,8 @@ public final class Kvorum implements AutoCloseable {
     private void finishJobs() {
         var stopped = List.copyOf(workers);
         stopped.forEach(Worker::stop);
+        // A stopping service must not stay listed while its jobs finish.
+        if (stopped.stream().anyMatch(Worker::mayFinish)) registrations.forEach(Registration::close);
         try {
             for (var worker : stopped) worker.awaitJob();
         } catch (InterruptedException e) {

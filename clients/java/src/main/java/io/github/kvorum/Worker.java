@@ -74,6 +74,11 @@ final class Worker {
         if (stopped == null) stopped = System.nanoTime();
     }
 
+    /** After stop, returns whether a running job would have time left. */
+    boolean mayFinish() {
+        return !isInterrupted();
+    }
+
     /**
      * After stop, waits for the running job for as long as it may continue. Call it before the rest of the client closes, because the
      * job may need that, for example for a lock.
