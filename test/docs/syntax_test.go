@@ -44,6 +44,7 @@ func TestCommands_Exist(t *testing.T) {
 var notOurs = []string{
 	"--proxy=on", "--discovery", "--peers", "--config", // flags of etcd that kvorum lacks
 	"--etcd-servers-overrides", "--preload", "--max-requests", "cp -a", "cp -r", "ls *.db.zst", // other programs
+	"--lazy-apps", "--py-call-uwsgi-fork-hooks", // flags of uWSGI
 	"--grpc-keepalive", "--peer-…", // families of flags
 	"lease not found", "lease already exists", "user name is empty", // errors
 }

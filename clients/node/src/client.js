@@ -42,7 +42,7 @@ class Client {
   #transport;
   #resolver;
   /** @type {Worker[]} */ #workers = [];
-  /** @type {Registration[]} */ #registrations = [];
+  /** @type {api.Registration[]} */ #registrations = [];
 
   /**
    * @param {string | URL} url
