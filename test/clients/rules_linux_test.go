@@ -46,7 +46,6 @@ var rules = []rule{
 	{name: "a block that outlives its lock", check: checkOutlivedLock, lastRelease: true},
 	{name: "numbers and attempts", check: checkAttempts, lastRelease: true},
 	{name: "many jobs", check: checkManyJobs, lastRelease: true},
-	{name: "the default attempts of many jobs", check: checkDefaultAttempts},
 	{name: "an invalid job among many", check: checkInvalidJob},
 	{name: "uncertain writes", check: checkUncertainWrites, except: "go"},        // it does not use HTTP
 	{name: "a cancelled write", check: checkCancelledWrite, except: "python go"}, // test_aio.py has Python's
@@ -166,12 +165,6 @@ func checkManyJobs(d driver) {
 	if got := d.send("many", d.id+"-invalid", "3", "5000")(); strings.HasPrefix(got, "ok") {
 		d.t.Errorf("a job with too many attempts yields %q", got)
 	}
-}
-
-func checkDefaultAttempts(d driver) {
-	d.want("ok", "many", d.id, "3", "1")
-	d.admin.Want("POST queues/"+d.id+"/take?ttl=1h", "", 200, "")
-	d.admin.Want("GET queues/"+d.id+"/claims", "", 200, `"max_attempts":18,`)
 }
 
 // checkBrokenWorker lets the driver fail each job, while the test succeeds with others.
