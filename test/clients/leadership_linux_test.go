@@ -150,6 +150,32 @@ func (s scripted) checkCandidateInLongOutage() {
 	s.prints("holding " + s.id)
 }
 
+// checkLeavingLine fails the first request with which a closing waiter asks for its ID. Its entry would then get the lock, and keep
+// it until the end of its TTL.
+func (s scripted) checkLeavingLine() {
+	waits, removed := make(chan bool, 1), make(chan bool, 1)
+	var hasFailed atomic.Bool
+	s.serve(func(w http.ResponseWriter, r *http.Request) {
+		wait, _ := time.ParseDuration(r.FormValue("wait")) // without one, it is 0
+		switch {
+		case r.Method == "DELETE":
+			offer(removed, true)
+		case wait > 0:
+			offer(waits, true)
+			<-r.Context().Done()
+		case !hasFailed.Swap(true):
+			fail(w, http.StatusServiceUnavailable)
+		default:
+			fail(w, http.StatusConflict)
+		}
+	})
+	waiter := s.another(s.url)
+	waiter.send("lock", s.id, "600", "", "plain")
+	receive(s, "the wait", waits)
+	waiter.send("close")
+	receive(s, "the removal of the waiter", removed)
+}
+
 // checkLockWithoutCluster requires that the runs of a cron job do not pile up during an outage.
 func (s scripted) checkLockWithoutCluster() {
 	began := make(chan bool, 1)

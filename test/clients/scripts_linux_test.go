@@ -37,6 +37,7 @@ var scripts = []script{
 	{"a limited wait in an outage", scripted.checkWaitInOutage},
 	{"a waiter in a long outage", scripted.checkWaiterInLongOutage},
 	{"a candidate in a long outage", scripted.checkCandidateInLongOutage},
+	{"a stop during a wait", scripted.checkLeavingLine},
 	{"a lock without a cluster", scripted.checkLockWithoutCluster},
 	{"transient errors", scripted.checkRepetition},
 	{"a long wait for a lock", scripted.checkTicket},

@@ -135,7 +135,7 @@ async function acquire(transport, tasks, path, entry, deadline, signal) {
  * @param {Query} entry
  */
 async function leaveLine(transport, path, entry) {
-  const { id } = await transport.send('POST', path, entry, { retryFor: 0 }).then(
+  const { id } = await transport.sendFinal('POST', path, entry).then(
     grant => JSON.parse(grant.text),
     error => error.details,
   );

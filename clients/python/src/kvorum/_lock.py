@@ -201,7 +201,7 @@ def _acquire(
 def _leave_line(transport: Transport, path: str, entry: dict[str, Any]) -> None:
     """Remove a waiter, which would delay the others until it expires. Its ID is in the response to a request with its ticket."""
     try:
-        waiter = json.loads(transport.send("POST", path, entry, retry_for=0).body)
+        waiter = json.loads(transport.send_final("POST", path, entry).body)
     except RejectedError as error:
         waiter = error.details
     _remove_waiter(transport, path, waiter)

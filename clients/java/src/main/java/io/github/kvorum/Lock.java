@@ -83,7 +83,8 @@ final class Lock implements AutoCloseable {
             if (!isPending) unanswered = sent;
             Duration left;
             try {
-                var grant = request(Timing.min(waitLeft(began), Timing.WAIT));
+                var wait = Timing.min(waitLeft(began), Timing.WAIT);
+                var grant = send(entering(wait).retryFor(Duration.ZERO).abortable(!wait.isZero()));
                 if (grant != null) return grant;
                 left = waitLeft(began);
                 if (left.isZero()) throw busy.status == 409 ? new BusyException(busy) : busy;
@@ -114,7 +115,7 @@ final class Lock implements AutoCloseable {
     private boolean leave() {
         boolean interrupted = Thread.interrupted();
         try {
-            if (isPending) request(Duration.ZERO);
+            if (isPending) send(entering(Duration.ZERO).asFinal());
             if (id != null) transport.send(new Request("DELETE", path + "/" + id).asWrite().asFinal());
         } catch (InterruptedException e) {
             interrupted = true;
@@ -138,13 +139,17 @@ final class Lock implements AutoCloseable {
         return Timing.max(options.maxWait.minus(Timing.since(began)), Duration.ZERO);
     }
 
+    private Request entering(Duration wait) {
+        var query = Map.of("ticket", ticket, "ttl", options.ttl, "wait", wait, "owner", ThisProcess.NAME);
+        var request = new Request("POST", path).with(query);
+        return value == null ? request : request.with("value", value);
+    }
+
     /** Returns the grant, or null if others hold the lock, or the place in line was lost. */
-    private Map<String, Object> request(Duration wait) throws Kvorum.Failure, InterruptedException {
+    private Map<String, Object> send(Request entering) throws Kvorum.Failure, InterruptedException {
         isPending = true;
         try {
-            var query = Map.of("ticket", ticket, "ttl", options.ttl, "wait", wait, "owner", ThisProcess.NAME);
-            var request = new Request("POST", path).with(query).retryFor(Duration.ZERO).abortable(!wait.isZero());
-            var grant = transport.sendForJson(value == null ? request : request.with("value", value));
+            var grant = transport.sendForJson(entering);
             isPending = false;
             id = grant.get("id");
             return grant;
