@@ -15,6 +15,13 @@ func (s *Session) Machines() machines.Client {
 	return machines.Client{Store: s.Store, Timeout: s.Timeout, Folders: s.grantedReports}
 }
 
+// MachinesFor is Machines for a command that must read the keys with a prefix anyway. It avoids reads that would be denied.
+func (s *Session) MachinesFor(prefix string) machines.Client {
+	c := s.Machines()
+	c.MayRead = s.MayRead(prefix)
+	return c
+}
+
 // grantedReports returns the folders whose reports the user's roles may read, or none if the user's name is unknown.
 func (s *Session) grantedReports(ctx context.Context) (folders []string, err error) {
 	user := s.User(ctx)

@@ -235,6 +235,26 @@ func TestMachinesWithTheDocumentedGrants_CauseNoDenial(t *testing.T) {
 	})
 }
 
+func TestEditorWithTheDocumentedGrants_WaitsWithoutDenial(t *testing.T) {
+	log := t.TempDir() + "/audit.log"
+	grants := []string{"readwrite --prefix /c/", "readwrite --releases /c/", "read --reports /c/"}
+	o := cluster.Options{Secure: true, Grants: grants, Flags: []string{"--audit-log=writes", "--audit-log-file=" + log}}
+	cluster.Virtual(t, o, func(t *testing.T, c *cluster.Cluster) {
+		c.Admin().Run("put /c/pool 1")
+		_, err := client.Follow(t.Context(), c.Admin().Client(), "/c/", &client.FollowOptions[map[string]string]{Machine: "program"})
+		cluster.Must(t, err)
+		time.Sleep(2 * time.Second)
+		for _, u := range []cluster.User{c.User(), c.User().ViaProxy("")} {
+			u.WithInput("pool: " + c.Admin().Revision()).Run("apply /c/ -m change --wait")
+			u.Run("release list /c/")
+		}
+		time.Sleep(2 * time.Second) // the log is flushed each second
+		if text, err := os.ReadFile(log); !strings.Contains(string(text), "/c/pool") || strings.Contains(string(text), "PermissionDenied") {
+			t.Errorf("the audit log is %s: %v", text, err)
+		}
+	})
+}
+
 // At such a proxy, "role get" omits the wide grant.
 func TestStages_ApplyInANamespaceWithinAGrant(t *testing.T) {
 	const wide = "readwrite --prefix /teams/"

@@ -110,7 +110,7 @@ func (r releaseReader) failedMachines(ctx context.Context) (names []string) {
 	if !mayReadReports(ctx, r.session, r.Prefix) {
 		return nil
 	}
-	all, err := r.session.Machines().List(ctx, r.Prefix)
+	all, err := r.session.MachinesFor(release.Root+r.Prefix).List(ctx, r.Prefix)
 	if err != nil && !cli.IsDenial(err) {
 		warnf(r.cmd, "failed machines are not shown: %v.", err)
 	}

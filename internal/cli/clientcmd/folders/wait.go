@@ -108,7 +108,7 @@ func (w *waitFlag) around(
 
 // checkReports returns an error if the user may not read the reports that awaitMachines needs.
 func checkReports(ctx context.Context, s *cli.Session, prefix string) error {
-	err := s.Machines().CheckAccess(ctx, prefix)
+	err := s.MachinesFor(prefix).CheckAccess(ctx, prefix)
 	if kvstore.Is(err, rpctypes.ErrPermissionDenied) {
 		return reportsDenied("Nothing was changed.")
 	}
@@ -127,7 +127,7 @@ func reportsDenied(outcome string) error {
 func awaitMachines(ctx context.Context, cmd *cobra.Command, s *cli.Session, change machines.Change) ([]machines.Machine, error) {
 	progress := tty.NewProgress(cmd)
 	change.Progress = func(done, total int) { progress.Set("Waiting for machines", int64(done), int64(total)) }
-	all, err := s.Machines().Wait(ctx, change)
+	all, err := s.MachinesFor(change.Prefix).Wait(ctx, change)
 	progress.Finish()
 	WarnOfSharedNames(cmd, SharedNames(all))
 	if errors.As(err, new(*machines.WaitError)) {

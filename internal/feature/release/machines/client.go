@@ -22,6 +22,10 @@ type Client struct {
 	// Folders returns candidates for the folders whose reports the user may read. It is called only if the user may not
 	// read all reports that a request concerns.
 	Folders func(context.Context) ([]string, error)
+
+	// MayRead, if not nil, returns false if the user certainly may not read all keys with a prefix. Such scopes are not
+	// tried, because the audit log records each denial.
+	MayRead func(ctx context.Context, prefix string) bool
 }
 
 // CheckAccess returns a denial if the user may read no reports that concern a prefix.
@@ -70,7 +74,7 @@ func covers(scopes []scope, inner scope) bool {
 // addReadable appends the candidates that the user may read, unless they are covered already.
 func (c Client) addReadable(ctx context.Context, readable, candidates []scope) ([]scope, error) {
 	for _, s := range candidates {
-		if covers(readable, s) {
+		if covers(readable, s) || (c.MayRead != nil && !c.MayRead(ctx, s.innerPrefix())) {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, c.Timeout)

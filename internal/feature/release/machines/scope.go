@@ -19,6 +19,9 @@ type scope struct{ key, end string }
 
 func (s scope) contains(key string) bool { return s.key <= key && key < s.end }
 
+// innerPrefix returns a prefix whose keys are all in the scope. Each scope ends with "0", the successor of a slash.
+func (s scope) innerPrefix() string { return strings.TrimSuffix(s.end, "0") + "/" }
+
 var sharedScope = func() (s scope) {
 	s.key, s.end = services.Range(Service)
 	return s
