@@ -3,8 +3,6 @@
 package queues
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -62,21 +60,14 @@ func TestWork_ReleasesAJobWhoseCommandExitsCleanlyAfterASignal(t *testing.T) {
 	}
 }
 
-func TestWork_StoresTheEndOfTheErrorOutput(t *testing.T) {
+// Producers can read the reason of a failed job, and the error output of a command may contain its secrets.
+func TestWork_StoresNoErrorOutput(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	u := cluster.Start(t, cluster.Options{}).User()
 	u.Run("enqueue q job --attempts 1")
-	u.Start("work q --drain -- sh -c", "seq 1000 >&2; echo mailbox unavailable >&2; exit 3").Ends(0, "(?s)^1\n2\n.*\n1000\nmailbox unavailable\n")
-	u.Match("GET queues/q/dead", "", 200, `"error":"exit status 3: [0-9 ]+ 1000 mailbox unavailable"`)
-
-	// A process that a successful command has left behind can still write.
-	u.Run("enqueue q job")
-	goAhead := filepath.Join(t.TempDir(), "go")
-	w := u.Start("work q -- sh -c", `(for i in $(seq 600); do test -e "$0" && break; sleep 0.1; done; echo later >&2) &`, goAhead)
-	u.Await("GET queues/q", `"waiting":0,"claimed":0,"delayed":0,"dead":1`)
-	cluster.Must(t, os.WriteFile(goAhead, nil, 0o600))
-	w.Line("^later$")
+	u.Start("work q --drain -- sh -c", "echo password >&2; exit 3").Ends(0, "(?s)password\n.*job 1, attempt 1: exit status 3")
+	u.Want("GET queues/q/dead", "", 200, `"error":"exit status 3"`)
 }
 
 func TestWork_RenewsClaimOfLongJob(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"os"
 	"os/exec"
@@ -21,7 +20,6 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/queue"
 	"github.com/kvorum/kvorum/internal/feature/queue/worker"
-	"github.com/kvorum/kvorum/internal/monitoring/logging"
 )
 
 // runner is one run of the command work.
@@ -36,7 +34,6 @@ type runner struct {
 
 	cmd   *cobra.Command
 	guard *child.Guard
-	tee   *child.Tee // of the standard error
 }
 
 // WorkCommand returns the command work.
@@ -47,8 +44,7 @@ func WorkCommand(a *cli.App) *cobra.Command {
 		Short: "Run a command for each job of a queue",
 		Long: `Take jobs from a queue, oldest first, and run a command for each, with the job on
 its standard input. Exit code 0 acknowledges the job. After any other, the job is
-retried with exponential backoff, and is dead after its last attempt. The end of the
-command's standard error is stored as the reason.
+retried with exponential backoff, and is dead after its last attempt.
 
 A job is delivered at least once: if a worker dies, another one gets the job after
 --ttl. KVORUM_QUEUE, KVORUM_JOB and KVORUM_JOB_ATTEMPT identify it for the command.
@@ -105,12 +101,10 @@ func (w *runner) run(ctx context.Context, s *cli.Session) (err error) {
 		return err
 	}
 	defer w.guard.Close()
-	logf := func(format string, args ...any) { cli.Logf(w.cmd, format, args...) }
-	w.tee = child.NewTee(w.guard, w.cmd.ErrOrStderr(), logging.Buffered(w.cmd.ErrOrStderr()), logf)
-	defer w.tee.Close()
 	jobs := worker.Worker{
 		Conn: s.Conn, Queue: w.queue, TTL: time.Duration(w.ttl) * time.Second, Concurrency: w.concurrency, Drain: w.drain,
-		Program: w.command[0], CLI: w.cmd.Root().Name(), Execute: w.execute, Logf: logf,
+		Program: w.command[0], CLI: w.cmd.Root().Name(), Execute: w.execute,
+		Logf: func(format string, args ...any) { cli.Logf(w.cmd, format, args...) },
 	}
 	err = jobs.Run(ctx)
 	if worker.IsDenial(err) {
@@ -127,23 +121,10 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 	if r, ok := worker.Unstarted(ctx, claim); ok {
 		return r
 	}
-	stderr, finish, err := w.tee.Open()
-	if err != nil {
-		return worker.Result{Failure: err, Fatal: &exit.Failure{Code: exit.Error, Err: err}}
-	}
-	r := w.supervise(ctx, j, claim, signals, stderr)
-	if tail := finish(); r.Failure != nil && !r.Interrupted && tail != "" {
-		r.Failure = fmt.Errorf("%w: %s", r.Failure, tail)
-	}
-	return r
-}
-
-// supervise runs the command for a job.
-func (w *runner) supervise(ctx context.Context, j *worker.Job, claim *tenure.Tenure, signals <-chan os.Signal, stderr io.Writer) worker.Result {
 	p, err := w.guard.Start(child.Command{
 		Args:  w.command,
 		Env:   []string{"KVORUM_QUEUE=" + w.queue, "KVORUM_JOB=" + itoa(j.ID), "KVORUM_JOB_ATTEMPT=" + itoa(j.Attempt)},
-		Stdin: bytes.NewReader(j.Body), Stdout: w.cmd.OutOrStdout(), Stderr: stderr,
+		Stdin: bytes.NewReader(j.Body), Stdout: w.cmd.OutOrStdout(), Stderr: w.cmd.ErrOrStderr(),
 	})
 	if err != nil {
 		return worker.Result{Failure: err, Fatal: &exit.Failure{Code: exit.Error, Err: err}}
@@ -164,7 +145,7 @@ func (w *runner) supervise(ctx context.Context, j *worker.Job, claim *tenure.Ten
 		r.Failure = fmt.Errorf("the claim was lost, because %w", o.Lost)
 	case o.Lost != nil:
 		r.Failure = fmt.Errorf("stopped: the claim was lost, because %w", o.Lost)
-	case o.Err != nil && child.ReaderExited(w.cmd.OutOrStdout()):
+	case o.Err != nil && (child.ReaderExited(w.cmd.OutOrStdout()) || child.ReaderExited(w.cmd.ErrOrStderr())):
 		// Every further job would fail too. Discarding the output instead would lose the results of "work -- cat | ...".
 		r.Interrupted, r.Fatal = true, &exit.Failure{Code: exit.Error, Err: errOutputClosed}
 	case o.Err != nil:
