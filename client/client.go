@@ -48,7 +48,10 @@ type Client struct {
 	workers   sync.Map // its keys are the *activeWorker of each call of Work
 	panicked  panicFlag
 
-	open    context.Context // ends when Close is called
+	stopping  context.Context // ends when Close is called
+	beginStop context.CancelFunc
+
+	open    context.Context // ends when Close has given the jobs their FinishWait
 	close   context.CancelCauseFunc
 	mu      sync.Mutex     // orders additions to running before the wait of Close
 	running sync.WaitGroup // the activities that Close waits for
@@ -76,6 +79,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{KV: conn.KV, Lease: conn.Lease, Watcher: conn.Watcher, conn: conn, login: loginOf(cfg)}
 	c.open, c.close = context.WithCancelCause(conn.Ctx())
+	c.stopping, c.beginStop = context.WithCancel(c.open)
 	return c, nil
 }
 
@@ -85,9 +89,10 @@ func (c *Client) Etcd() *clientv3.Client { return c.conn.Client }
 
 // Close removes the client's registrations, waits for its workers, and closes the connection. It ends the contexts of
 // locks that are still held, and leaves those locks to expire, since their holders may still be running.
-// Before all that, running jobs get their [WorkOptions.FinishWait].
+// Running jobs first get their [WorkOptions.FinishWait], during which only the registrations are removed.
 func (c *Client) Close() error {
 	c.panicked.check()
+	c.beginStop()
 	c.stopWorkers()
 	c.mu.Lock()
 	c.close(ErrClosed)

@@ -212,6 +212,9 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
 		HasPanicked: func() bool { return f.panicked.Load() || c.panicked.Load() },
 	}
+	ctx, end := context.WithCancel(ctx)
+	defer end()
+	defer c.endEarly(&handler, end)()
 	cached, err := f.cache.load()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		f.warn("cannot use the cached keys", err)
@@ -231,6 +234,27 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 			return
 		}
 	}
+}
+
+// endEarly calls end if a handler must not report any more while Close waits for jobs. After a panic, it would confirm the candidate that
+// has crashed the program. And a callback may fail because of the stop, which must not reject a candidate. The caller must call stop.
+func (c *Client) endEarly(h *subscriber.Handler, end func()) (stop func() bool) {
+	check := func(err error) error {
+		if err != nil && c.stopping.Err() != nil {
+			end()
+		}
+		return err
+	}
+	apply, health := h.Apply, h.Health
+	h.Apply = func(ctx context.Context, content release.Content) error { return check(apply(ctx, content)) }
+	if health != nil {
+		h.Health = func(ctx context.Context) error { return check(health(ctx)) }
+	}
+	return context.AfterFunc(c.stopping, func() {
+		if c.panicked.Load() {
+			end()
+		}
+	})
 }
 
 // start delivers a result to awaitValue, which takes only the first.

@@ -69,7 +69,10 @@ func (c *Client) Register(ctx context.Context, service string, in Instance, o *R
 	})}
 	if err = r.agent.AwaitFirstAttempt(ctx); err == nil {
 		r.stop, err = c.background(func(ctx context.Context) {
-			<-ctx.Done()
+			select {
+			case <-ctx.Done():
+			case <-c.stopping.Done(): // a stopping service must not stay listed while its jobs finish
+			}
 			r.err = failed(context.Background(), "deregister", service, r.agent.Finish(""))
 		})
 	}

@@ -60,6 +60,7 @@ var rules = []rule{
 	{name: "permanent failures, delays and reasons", check: checkFailures},
 	{name: "the time limit of a job", check: checkTimeout},
 	{name: "time to finish at a stop", check: checkFinishWait},
+	{name: "time to finish at the end of a program", check: checkFinishAtExit, except: "node go"}, // their exits run no further code
 	{name: "compare-and-swap", check: checkCompareAndSwap, lastRelease: true},
 	{name: "tags", check: checkTags, lastRelease: true},
 	{name: "weight and metadata", check: checkWeightAndMeta, lastRelease: true},

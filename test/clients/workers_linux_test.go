@@ -111,11 +111,14 @@ func checkFinishWait(d driver) {
 
 	d.want("ok", "instance", d.id, "a", "127.0.0.1:1", "100", "none")
 	d.awaitInstances(`"id":"a"`)
+	d.setValue("good")
+	d.want("ok", "follow", d.folder(), d.id, "plain", "plain")
+	d.awaitReport(current)
 
 	closed := d.send("close")
-	if d.name != "go" { // it withdraws an instance when the context of Register ends
-		d.admin.Await("GET services/"+d.id+"?all", `"instances":[]`)
-	}
+	d.admin.Await("GET services/"+d.id+"?all", `"instances":[]`)
+	d.setValue("sick") // the stop may be what fails a health check, so the report is withdrawn instead
+	d.admin.Await("GET machines?prefix="+d.folder(), `"machines":[]`)
 	d.admin.Await("GET queues/"+hurried.id, `"waiting":1,"claimed":0,"delayed":0,"dead":0`)
 	d.want("ok", "check", d.id)
 	d.want("ok", "finish", d.id)
@@ -127,6 +130,17 @@ func checkFinishWait(d driver) {
 	if d.count("ran ") != 2 {
 		d.t.Error("a job has started after the stop")
 	}
+}
+
+// checkFinishAtExit ends a program without close. Its job must run until its timeout, instead of being interrupted or abandoned.
+func checkFinishAtExit(d driver) {
+	d = d.another(d.url)
+	d.enqueue("wait", 1)
+	d.send("work", d.id, "3600", "plain", "1", "3600")
+	d.prints("ran " + d.id + " wait")
+	d.send("end", "return")
+	d.child.Ends(0, "")
+	d.admin.Want("GET queues/"+d.id+"/dead", "", 200, "timed out after")
 }
 
 // testMailWorkers runs the workers that the guide prints, each on a queue of its own.

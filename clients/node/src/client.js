@@ -221,6 +221,7 @@ class Client {
 
   async close() {
     checkCall('close', arguments);
+    this.#tasks.isStopping = true;
     const finishing = this.#workers.flatMap(worker => worker.stop() ?? []);
     // A stopping service must not stay listed while its jobs finish. Without such jobs, the client closes before this call returns.
     if (finishing.length > 0) await Promise.all([...finishing, ...this.#registrations.map(registration => registration.close())]);

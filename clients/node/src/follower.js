@@ -100,7 +100,8 @@ class Follower {
       this.#onRefused = reject;
       closing.addEventListener('abort', () => reject(closing.reason));
       this.#loadCache();
-      const options = { last: () => this.#withdraw().finally(forget), isAbandoned: () => this.#refusal !== undefined };
+      const isAbandoned = () => this.#refusal !== undefined || this.#state === 'interrupted'; // the client may stay open for its jobs
+      const options = { last: () => this.#withdraw().finally(forget), isAbandoned };
       this.#tasks.repeat(`the folder ${this.#identity.prefix}`, () => this.#step(), options);
       const forget = sendAtExit(() => this.#transport.plain('POST', 'folder', this.#lastReport(), this.#participant.headers()));
     });
@@ -270,7 +271,7 @@ class Follower {
    * @param {Failure} failure
    */
   async #fail(state, failure) {
-    const isInterrupted = this.#tasks.closing.aborted;
+    const isInterrupted = this.#tasks.isStopping;
     if (failure.text !== this.#error && !isInterrupted) this.#tasks.warn(`rejected the configuration: ${failure.trace()}`);
     this.#error = failure.text;
     if (state !== 'unhealthy') await this.#revert();

@@ -21,6 +21,9 @@ class Tasks {
   /** Aborts with a ClosedError. */
   closing = this.#controller.signal;
 
+  /** close() has begun. While jobs finish, closing has not aborted yet. */
+  isStopping = false;
+
   /** @param {Logger} logger */
   constructor(logger) {
     this.#logger = logger;

@@ -139,6 +139,22 @@ class Ends(unittest.TestCase):
             },
         )
 
+    def test_a_crashed_program_confirms_nothing_while_its_job_finishes(self):
+        source = """
+            import threading
+            def handle(job, check):
+                open("running", "w").close()
+                until(lambda: not any("the folder" in thread.name for thread in threading.enumerate()))
+            with kvorum.Client(url) as client:
+                client.follow(prefix, "m", "cache", lambda keys: None)
+                client.enqueue(prefix.strip("/"), "job")
+                client.work(prefix.strip("/"), handle, finish_wait=600)
+                until(lambda: os.path.exists("running"))
+                sys.exit(3)
+        """
+        with running(source) as (program, _, prefix):
+            self.assertEqual((program.wait(PATIENCE), len(statuses(prefix))), (3, 1))
+
     def test_the_end_of_the_event_loop_is_no_failure_of_a_callback(self):
         source = """
             async def main():

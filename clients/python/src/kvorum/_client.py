@@ -18,6 +18,7 @@ from ._folder import Folder, folder_of
 from ._follower import Follower
 from ._keys import Entry
 from ._lock import Holding, Lock, LockRequest, hold_lock
+from ._process import is_helper
 from ._registration import WEIGHT, Registration
 from ._resolver import Resolver, Selection
 from ._subscriber import Subscriber
@@ -293,8 +294,17 @@ class Client:
             ttl: The seconds after which another worker gets the job if this process stops renewing its claim.
             timeout: The seconds after which check raises LostError. If handle has not returned 3 s later, the attempt fails, and
                 the worker continues on another thread.
-            finish_wait: The seconds for which close() lets a running job continue. The client remains usable meanwhile.
+            finish_wait: The seconds for which close(), or a normal end of the program, lets a running job continue. The client
+                remains usable meanwhile.
         """
+        self._work(queue, handle, ttl, timeout, finish_wait)
+        if finish_wait:
+            self._tasks.finish_jobs = self._finish_jobs
+            self._tasks.observe_exit(is_child=is_helper())
+
+    def _work(
+        self, queue: str, handle: Callable[[bytes, Claim], object], ttl: int, timeout: float | None, finish_wait: float
+    ) -> None:
         _checks.check_queue(queue)
         _checks.check_limits(timeout, finish_wait)
         limits = Limits(_checks.check_ttl(ttl), timeout or math.inf, finish_wait)
@@ -315,6 +325,7 @@ class Client:
         Afterwards, requests are no longer repeated, and new locks and background work raise ClosedError. A client that follows
         a folder also closes when the program returns or calls sys.exit(0). A rollout treats any other exit as a crash.
         """
+        self._tasks.begin_stop(None)
         try:
             self._finish_jobs()
         finally:  # KeyboardInterrupt ends only that wait
@@ -326,8 +337,5 @@ class Client:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         """Close the client. After a failure, keep its reports, so that a rollout notices the crash."""
-        try:
-            self._finish_jobs()
-        finally:
-            self._tasks.begin_close(error)
-            self.close()
+        self._tasks.begin_stop(error)
+        self.close()

@@ -107,6 +107,8 @@ class Follower:
         return True
 
     def _step(self) -> None:
+        if self._state is _State.INTERRUPTED or self._tasks.crashed:  # the client may stay open for its jobs
+            raise Finished
         self._forks.require_parent()
         try:
             self._adopt(self._poll_at_start(self._cached) if self._cached and not self._seen else self._poll(self._seen))
@@ -221,7 +223,7 @@ class Follower:
 
     def _fail(self, state: _State, failure: BaseException) -> None:
         """Enter the state that follows the failure of a callback."""
-        is_interrupted, is_result = self._tasks.closing.is_set(), isinstance(failure, _Unhealthy)
+        is_interrupted, is_result = self._tasks.is_stopping, isinstance(failure, _Unhealthy)
         text = "the health check returned false" if is_result else describe(failure)
         if text != self._error and not is_interrupted:
             log.warning("rejected the configuration: %s", text, exc_info=None if is_result else failure)

@@ -46,9 +46,11 @@ class Tasks:
 
     def __init__(self) -> None:
         self.closing = threading.Event()  # a forked child replaces it
+        self.is_stopping = False  # close has begun. While jobs finish, closing is not set yet
         self.crashed = False  # the client closes because the application has failed
         self.is_exiting = False  # the client closes because the process ends, and not at the application's request
         self.closes_at_exit = False
+        self.finish_jobs: Callable[[], None] = lambda: None  # precedes the close at a normal end
         self.last_fork = -float("inf")  # the time.monotonic() at which this process has last forked
         self.pid = os.getpid()
         self.parent: int | None = None  # the process from which this one has inherited the client
@@ -65,12 +67,17 @@ class Tasks:
         _own_subjects.add(task.subject)
         self._spawn(task, inherited=False)
 
-    def begin_close(self, cause: BaseException | None) -> None:
-        """Tell the tasks to stop. cause is the exception that ends the application, if any."""
+    def begin_stop(self, cause: BaseException | None) -> None:
+        """Record that the application ends. cause is the exception that ends it, if any."""
         self.notice_fork()
         if cause is None and not threading.main_thread().is_alive():  # an atexit handler also runs after a failure
             cause = _exits.cause()
         self.crashed = self.crashed or _exits.is_failure(cause)
+        self.is_stopping = True
+
+    def begin_close(self, cause: BaseException | None) -> None:
+        """Tell the tasks to stop."""
+        self.begin_stop(cause)
         self.closing.set()
 
     def close(self) -> None:
@@ -191,7 +198,12 @@ def _close_at_exit(is_normal: bool) -> None:
     for tasks in _snapshot():
         if tasks.parent is not None or (is_normal and tasks.closes_at_exit and not tasks.closing.is_set()):
             tasks.is_exiting = True
-            tasks.close()
+            tasks.begin_stop(None)
+            try:
+                if is_normal:
+                    tasks.finish_jobs()
+            finally:
+                tasks.close()
 
 
 def _snapshot() -> list[Tasks]:

@@ -172,9 +172,8 @@ class Client:
     ) -> Awaitable[None]:
         """Run handle(job, check) for one job at a time, until close(). It returns at once, so awaiting it is optional."""
         handling = _OnLoop(self._tasks, "handle", handle)
-        self._client.work(
-            queue, lambda job, check: handling.run(check, job, check), ttl=ttl, timeout=timeout, finish_wait=finish_wait
-        )
+        # Unlike work, _work gives no time to finish at the end of the program, when the event loop no longer runs.
+        self._client._work(queue, lambda job, check: handling.run(check, job, check), ttl, timeout, finish_wait)
         return _Done()
 
     async def close(self) -> None:
@@ -188,6 +187,7 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         """Close the client. After a failure, keep its reports, so that a rollout notices the crash."""
+        self._tasks.begin_stop(error)
         try:
             if stop_workers(self._client._workers):
                 await _on_thread(self._client._finish_jobs)

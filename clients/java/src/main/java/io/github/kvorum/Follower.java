@@ -86,7 +86,8 @@ final class Follower {
         }
     }
 
-    private void step() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned {
+    private void step() throws Kvorum.Failure, InterruptedException, Tasks.Abandoned, Tasks.Finished {
+        if (state == State.INTERRUPTED) throw new Tasks.Finished(); // the client may stay open for its jobs
         try {
             adopt(cached != null && seen == null ? pollAtStart() : poll(seen, needsCheck() ? HEALTH_INTERVAL : Timing.WAIT));
         } catch (Kvorum.Failure | RuntimeException e) {
@@ -227,7 +228,7 @@ final class Follower {
 
     /** Enters the state that follows the failure of a callback. */
     private void fail(State next, Throwable failure) {
-        boolean isInterrupted = tasks.closing.isSet();
+        boolean isInterrupted = tasks.isStopping;
         var text = Tasks.describe(failure);
         if (!text.equals(error) && !isInterrupted) Tasks.warn("rejected the configuration", failure);
         error = text;

@@ -879,6 +879,8 @@ public final class Kvorum implements AutoCloseable {
         var worker = new Worker(transport, tasks, queue, options, handler);
         worker.start();
         workers.add(worker);
+        tasks.finishJobs = this::finishJobs;
+        if (!options.finishWait.isZero()) NormalEnd.add(tasks);
     }
 
     /**
@@ -914,12 +916,12 @@ public final class Kvorum implements AutoCloseable {
      *
      * <p>Afterwards, requests are no longer repeated, and new locks and background work throw a {@link ClosedException}.
      *
-     * <p>A client that follows a folder also closes when the program's last thread ends, unless {@code main} has thrown an exception.
-     * A rollout treats any other exit as a crash. So call this method before {@code System.exit(0)}, and at a stop by a signal.
+     * <p>A client that follows a folder, or gives jobs time to finish, also closes when the program's last thread ends, unless
+     * {@code main} has thrown an exception. A rollout treats any other exit as a crash. So call this method before
+     * {@code System.exit(0)}, and at a stop by a signal.
      */
     @Override
     public void close() {
-        finishJobs();
         try {
             tasks.close();
         } catch (InterruptedException e) {

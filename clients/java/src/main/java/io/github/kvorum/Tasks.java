@@ -14,11 +14,18 @@ final class Tasks {
     private static final long END_MILLIS = 1000; // an interrupted thread of the client needs far less
 
     final Event closing = new Event();
+    volatile boolean isStopping; // close has begun. While jobs finish, closing is not set yet
+    volatile Runnable finishJobs = () -> {}; // the first part of close
     private final List<Thread> awaited = new CopyOnWriteArrayList<>();
     private final List<Thread> interrupted = new CopyOnWriteArrayList<>(); // by close
 
     /** Thrown by a step to end its task, without the last step. */
     static final class Abandoned extends Exception {
+        private static final long serialVersionUID = 1;
+    }
+
+    /** Thrown by a step to end its task with the last step. */
+    static final class Finished extends Exception {
         private static final long serialVersionUID = 1;
     }
 
@@ -48,6 +55,8 @@ final class Tasks {
 
     /** The wait is limited because a callback may be in System.exit, which waits for the shutdown hook that closes the client. */
     void close() throws InterruptedException {
+        isStopping = true;
+        finishJobs.run();
         synchronized (this) { // no task starts later
             closing.set();
         }
@@ -69,6 +78,7 @@ final class Tasks {
             long began = System.nanoTime();
             var failure = failureOf(step);
             if (failure.orElse(null) instanceof Abandoned) return false;
+            if (failure.orElse(null) instanceof Finished) break;
             var text = failure.map(Tasks::describe);
             if (failure.isPresent() && !text.equals(logged) && !closing.isSet()) logFailure(name, failure.get());
             logged = text;
