@@ -131,6 +131,7 @@ class Ends(unittest.TestCase):
                 "sys.exit(follow())": (0, 0),
                 "sys.exit(follow() or 3)": (3, 1),
                 "follow(); raise SystemExit(3)": (3, 1),
+                "raise SystemExit(follow())": (0, 0 if sys.version_info >= (3, 12) else 1),
                 "follow(); concurrent.futures.ThreadPoolExecutor().submit(sys.exit, 3).exception()": (0, 0),
                 asynchronous.format(0, "await asyncio.sleep(0.1)", "asyncio.run"): (0, 0),
                 asynchronous.format(600, "", "asyncio.run"): (0, 0),

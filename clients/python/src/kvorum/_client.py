@@ -323,7 +323,7 @@ class Client:
         """Withdraw registrations, interrupt jobs after their finish_wait, and withdraw reports. Wait up to 10 s more for that.
 
         Afterwards, requests are no longer repeated, and new locks and background work raise ClosedError. A client that follows
-        a folder also closes when the program returns or calls sys.exit(0). A rollout treats any other exit as a crash.
+        a folder also closes when the program returns or exits with 0. A rollout treats any other exit as a crash.
         """
         self._tasks.begin_stop(None)
         try:

@@ -1,14 +1,13 @@
 """Tells the normal end of a process from its crash.
 
 A program that ends normally must fail no rollout, even if it has not closed its client. Yet a rollout must fail if a candidate
-crashes the program. Python offers no hook that has the exit status, so this module finds it in three ways:
+crashes the program. Python offers no hook that has the exit status, so this module finds it in four ways:
 
 - The main program has returned if that was the last instruction of its outermost frame.
 - A wrapper of sys.exit records the status. It is installed at the import, because sys.exit(main()) looks the function up before
   main can create a client.
 - os._exit, with which forking servers usually end a child, runs no hook at all. So a child wraps it too.
-
-The status of a SystemExit that the program raises itself remains unknown.
+- Since Python 3.12, sys.monitoring shows a SystemExit that the program has raised itself. Before, its status remains unknown.
 """
 
 import atexit
@@ -17,7 +16,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, NoReturn
 
 from . import _green
@@ -25,6 +24,7 @@ from . import _green
 _outermost: FrameType | None = None
 _requested: SystemExit | None = None
 _is_observing_child = False
+_TOOL = 4  # an ID that sys.monitoring does not reserve
 
 
 def observe(at_exit: Callable[[bool], None]) -> None:
@@ -49,6 +49,23 @@ def observe(at_exit: Callable[[bool], None]) -> None:
 
     sys.exit = record
     atexit.register(handle)
+
+
+def observe_raise() -> None:
+    """Record a SystemExit that leaves the outermost frame. That costs one call for each frame that any exception leaves."""
+    monitoring: Any = getattr(sys, "monitoring", None)
+    if monitoring is None or _outermost is None or monitoring.get_tool(_TOOL) is not None:
+        return
+    main = _outermost.f_code
+
+    def record(code: CodeType, offset: int, error: BaseException) -> None:
+        global _requested
+        if code is main and isinstance(error, SystemExit):
+            _requested = SystemExit(error.code)  # the original would keep its frames alive
+
+    monitoring.use_tool_id(_TOOL, "kvorum")
+    monitoring.register_callback(_TOOL, monitoring.events.PY_UNWIND, record)
+    monitoring.set_events(_TOOL, monitoring.events.PY_UNWIND)
 
 
 def observe_child(close: Callable[[], None]) -> None:

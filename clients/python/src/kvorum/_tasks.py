@@ -106,6 +106,7 @@ class Tasks:
     def observe_exit(self, *, is_child: bool = False) -> None:
         """Close the client at a normal end of this process. is_child covers a fork that preceded the import of this module."""
         self.closes_at_exit = True
+        _exits.observe_raise()
         if is_child or _is_forked:
             _exits.observe_child(lambda: _close_at_exit(True))
 
