@@ -156,6 +156,10 @@ func testStops(t *testing.T, in installation, programs, express string) {
 		})
 		s.start()
 		wait.For(t, "the start of "+s.String(), func() bool { return isListed() && serves() })
+		// A worker of uvicorn that gets the signal during its start still runs the lifespan, but never serves.
+		wait.For(t, "all workers of "+s.String(), func() bool {
+			return r.machine != "fastapi" || strings.Count(s.server.Output(), "Application startup complete") == 2
+		})
 		s.server.Signal(syscall.SIGTERM)
 		s.server.ExitCode()
 		root.Want("GET services/shop?all", "", 200, `"instances":[]`)
