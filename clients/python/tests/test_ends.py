@@ -175,6 +175,22 @@ class Ends(unittest.TestCase):
             until((directory / "ended").exists)
             self.assertNotIn("failed", statuses(prefix))
 
+    def test_a_spawned_child_is_a_helper_between_its_imports_and_its_target(self):
+        source = """
+            bootstrap = multiprocessing.process.BaseProcess._bootstrap
+            def check_first(*arguments):
+                return bootstrap(*arguments) if kvorum._process.is_helper() else 3
+            multiprocessing.process.BaseProcess._bootstrap = check_first
+
+            if __name__ == "__main__":
+                child = multiprocessing.get_context("spawn").Process(target=int)
+                child.start()
+                child.join()
+                sys.exit(child.exitcode)
+        """
+        with running(source) as (program, _, _):
+            self.assertEqual(program.wait(PATIENCE), 0)
+
     def test_only_the_death_of_a_servers_worker_is_a_crash(self):
         def status(case):
             method, first_line, child = case

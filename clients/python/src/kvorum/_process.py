@@ -4,7 +4,6 @@ import os
 import socket
 import sys
 import uuid
-from types import ModuleType
 from urllib.parse import urlencode
 
 from ._transport import Response
@@ -25,7 +24,7 @@ def is_helper() -> bool:
     standard, celery = sys.modules.get("multiprocessing"), sys.modules.get("billiard.process")
     if celery and celery.current_process().name != "MainProcess":
         return True
-    return standard is not None and (standard.parent_process() is not None or _is_preparing(standard))
+    return standard is not None and (standard.parent_process() is not None or _is_preparing())
 
 
 def _is_pooled() -> bool:
@@ -38,15 +37,17 @@ def _is_pooled() -> bool:
     if standard is None:
         return False
     if standard.parent_process() is None:
-        return _is_preparing(standard)
+        return _is_preparing()
     target = getattr(standard.current_process(), "_target", None)
     return getattr(target, "__module__", None) in ("multiprocessing.pool", "concurrent.futures.process")
 
 
-def _is_preparing(multiprocessing: ModuleType) -> bool:
-    """Return whether this is a child that still imports its parent's modules, or the fork server, which does so for children."""
-    is_fork_server = any("from multiprocessing.forkserver import main" in argument for argument in sys.orig_argv)
-    return is_fork_server or getattr(multiprocessing.current_process(), "_inheriting", False)
+def _is_preparing() -> bool:
+    """For a process without a parent_process, return whether it is a child that has yet to get one, or the fork server.
+
+    Both import the program's modules. The command line tells them for that whole time, whereas multiprocessing's own state does not.
+    """
+    return any(word == "--multiprocessing-fork" or "from multiprocessing.forkserver import main" in word for word in sys.orig_argv)
 
 
 class Sibling:
