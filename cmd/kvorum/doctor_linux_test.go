@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,7 +39,7 @@ func TestDoctor_NoticesAFrozenMemberAtOnce(t *testing.T) {
 	s := newFailoverSite(t)
 	s.run("kvorum auth disable")
 	awaitHealthy(t, s.members[0])
-	_ = syscall.Kill(s.members[1].PID(), syscall.SIGSTOP)
+	s.members[1].Pause(t)
 	doctor := exec.Command(process.Binary(t), "doctor", "--endpoints="+s.members[0].ClientURL())
 	raw, err := doctor.CombinedOutput()
 	out := strings.Join(strings.Fields(string(raw)), " ")
