@@ -45,9 +45,10 @@ def _is_pooled() -> bool:
 def _is_preparing() -> bool:
     """For a process without a parent_process, return whether it is a child that has yet to get one, or the fork server.
 
-    Both import the program's modules. The command line tells them for that whole time, whereas multiprocessing's own state does not.
+    Both import the program's modules. Only the command line identifies them for that whole time.
     """
-    return any(word == "--multiprocessing-fork" or "from multiprocessing.forkserver import main" in word for word in sys.orig_argv)
+    is_fork_server = any("from multiprocessing.forkserver import main" in argument for argument in sys.orig_argv)
+    return is_fork_server or "--multiprocessing-fork" in sys.orig_argv
 
 
 class Sibling:
