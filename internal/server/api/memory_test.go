@@ -120,6 +120,18 @@ func TestRequestMemory_IsASetting(t *testing.T) {
 	}
 }
 
+func TestRange_SortedByValueObeysRequestMemory(t *testing.T) {
+	m := newMember(t, Options{Requests: requests(func(r *config.Requests) { r.MemoryBytes = 8 << 20 })})
+	m.fillFolder(t, 20, 1<<20)
+	kv, request := pb.NewKVClient(m.conn), &pb.RangeRequest{Key: wholeFolder.Key, RangeEnd: wholeFolder.RangeEnd, Limit: 1}
+	if _, err := kv.Range(t.Context(), request); err != nil {
+		t.Errorf("sorted by key: %v", err)
+	}
+	request.SortTarget = pb.RangeRequest_VALUE
+	_, err := kv.Range(t.Context(), request)
+	wantFault(t, err, fault.TooMuchMemory)
+}
+
 // A member with 512 MiB can serve these requests, although they come within a tenth of exhausting its memory.
 func TestDefaultRequestMemory_AdmitsWhatFitsIntoASmallMember(t *testing.T) {
 	const memory = 512 << 20

@@ -132,8 +132,8 @@ func (l *LargeRead) Start() (err error) {
 	return err
 }
 
-// admit is Start for a range, and also waits for its memory. A response in pieces takes none here, but
-// may exceed the client's limit.
+// admit is Start for a range, and also waits for its memory. A response in pieces takes only what sorting by
+// value loads, but may exceed the client's limit.
 func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (err error) {
 	if err = l.Start(); err != nil || l.release != nil {
 		return err
@@ -147,7 +147,11 @@ func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (
 			return err
 		}
 	}
-	l.release, err = l.Reads.memory.reserve(l.Context, view.SortedBytes(r))
+	sorted := view.SortedBytes(r)
+	if err := l.Reads.memory.FitsBytes(sorted); err != nil {
+		return err
+	}
+	l.release, err = l.Reads.memory.reserve(l.Context, sorted)
 	return err
 }
 
