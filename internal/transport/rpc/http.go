@@ -129,11 +129,12 @@ func (b requestBody) Read(p []byte) (int, error) {
 		}
 		s.awaitData()
 	}
+	before := s.bufferedBytes()
 	n := copy(p, s.unread())
 	if s.at += n; s.at == len(s.received.b) {
 		s.dropReceived()
 	}
-	c.charge(s, -n)
+	c.charge(s, s.bufferedBytes()-before)
 	c.refill(s)
 	return n, nil
 }

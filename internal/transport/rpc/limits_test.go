@@ -400,6 +400,34 @@ func TestHeldBytes_IncompleteRequests(t *testing.T) {
 	}
 }
 
+// TestHeldBytes_CountsTheCapacityOfRequests sends a large request in pieces. Its buffer doubles, so at times it holds much more
+// than has arrived.
+func TestHeldBytes_CountsTheCapacityOfRequests(t *testing.T) {
+	metrics := new(metric.Registry)
+	held := metrics.Gauge("kvorum_client_held_bytes", "")
+	w := dialFrames(t, start(t, rpc.New(rpc.Options{PingIntervalMin: -1, Metrics: metrics}), testService(&service{})))
+	whole := message(&grpc_testing.SimpleRequest{Payload: &grpc_testing.Payload{Body: make([]byte, 600_000)}})
+	w.sendHeaders(1, false, grpcHeaders(unaryCall)...)
+	var sent, surplus int64
+	for piece := range slices.Chunk(whole[:len(whole)-1], 10_000) {
+		w.WriteData(1, false, piece)
+		w.WritePing(false, [8]byte{})
+		for got := ""; !strings.HasPrefix(got, "ping"); {
+			if got = describe(w.next()); got == "closed" || got == "broken" {
+				t.Fatal(got)
+			}
+		}
+		sent += int64(len(piece))
+		surplus = max(surplus, held.Value()-sent)
+	}
+	if surplus < 100_000 {
+		t.Errorf("the charge exceeded the received bytes by at most %d", surplus)
+	}
+	if held.Value() > sent+100_000 {
+		t.Errorf("a nearly complete request of %d bytes holds %d", sent, held.Value())
+	}
+}
+
 // TestHeldBytes_CompressedMessages sends messages that are much larger when decompressed.
 // Their decompressed size is charged.
 func TestHeldBytes_CompressedMessages(t *testing.T) {

@@ -200,7 +200,7 @@ func (ss *serverStream) receive(many bool) (*buffer, error) {
 	s, c := ss.s, ss.s.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.charge(s, s.openBytes()+len(s.unread())-s.charged) // the handler has finished with the last message
+	c.charge(s, s.openBytes()+s.bufferedBytes()-s.charged) // the handler has finished with the last message
 	n, err := ss.awaitMessage()
 	if err != nil {
 		return nil, err

@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -155,6 +154,7 @@ func (s *stream) dropReceived() {
 
 // appendReceived adds a piece of the request body. c.mu is held.
 func (s *stream) appendReceived(b []byte) {
+	before := s.bufferedBytes()
 	if s.received == nil {
 		s.received = newBuffer()
 	}
@@ -163,10 +163,21 @@ func (s *stream) appendReceived(b []byte) {
 		s.at = 0
 	}
 	if have := len(s.received.b); have+len(b) > cap(s.received.b) {
-		s.received.b = slices.Grow(s.received.b, max(len(b), have)) // append would copy a large message five times
+		// The buffer doubles, since append would copy a large message five times. The window bounds what can still arrive.
+		more := len(b) + max(0, min(have-len(b), s.receiveWindow))
+		s.received.b = append(make([]byte, 0, have+more), s.received.b...)
 	}
 	s.received.b = append(s.received.b, b...)
-	s.c.charge(s, len(b))
+	s.c.charge(s, s.bufferedBytes()-before)
+}
+
+// bufferedBytes is the charge for the unread part of the request. A large buffer counts with its capacity, which can be twice
+// its content. c.mu is held.
+func (s *stream) bufferedBytes() int {
+	if s.received != nil && cap(s.received.b) > bufferMax {
+		return cap(s.received.b)
+	}
+	return len(s.unread())
 }
 
 // transportStream implements grpc.ServerTransportStream, for grpc.SetHeader and others.
