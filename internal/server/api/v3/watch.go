@@ -212,7 +212,8 @@ func (w *watchSender) gather(ctx context.Context, interval time.Duration) {
 // sending is small.
 const sendBytes = 32 << 10
 
-// sendAll sends a message and those that more returns.
+// sendAll sends a message and those that more returns. It asks for the next message before it sends, because the stream
+// releases its events after the last one. A client that does not read would otherwise hold them beside their encoding.
 func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool, error)) (err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -222,15 +223,15 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 		if outdated := outdatedLogin(m); outdated != nil {
 			return cmp.Or(w.send(), outdated)
 		}
-		if m.Large == nil {
-			w.add(m)
-		} else if err := w.sendLarge(m); err != nil {
-			return err
-		}
 		if w.responses.Bytes() >= sendBytes {
 			if err := w.send(); err != nil {
 				return err
 			}
+		}
+		if m.Large == nil {
+			w.add(m)
+		} else if err := w.sendLarge(m); err != nil {
+			return err
 		}
 	}
 	if err != nil {
