@@ -62,6 +62,7 @@ func TestUnreadResponses(t *testing.T) {
 		},
 	} {
 		t.Run(attack.name, func(t *testing.T) {
+			limitGarbage(t)
 			v := start(t, options{flags: []string{"--enable-v2=true"}})
 			v.memoryMax = attack.memoryMax
 			v.storeLarge()
@@ -95,6 +96,7 @@ func TestUnreadResponses(t *testing.T) {
 // TestGRPC_HalfMessages sends incomplete large requests on many connections.
 func TestGRPC_HalfMessages(t *testing.T) {
 	testenv.Campaign(t)
+	limitGarbage(t)
 	v := start(t, options{})
 	v.memoryMax = heldBytesMax(t)
 	const size = 1 << 20

@@ -44,6 +44,10 @@ func heldBytesMax(t *testing.T) int {
 	return min(max(kilobytes<<10/8, 256<<20), 1<<30)
 }
 
+// limitGarbage gives the servers that start afterwards the garbage allowance that --max-client-memory reserves. With plenty
+// of memory they would allow more, which would hide how much the clients hold.
+func limitGarbage(t *testing.T) { t.Setenv("GOGC", "40") }
+
 // target is a cluster under attack, with its well-behaved client.
 type target struct {
 	t       *testing.T
