@@ -168,6 +168,10 @@ func TestOutage_ServesWhatEtcdServes(t *testing.T) {
 				t.Parallel()
 				o := outages[name]
 				theirs, ours := o.results(t, etcd, 0, 1, 3), o.results(t, process.Binary(t), 0, 1, 3)
+				if strings.Contains(run(t, etcd, "--version"), "etcd Version: 3.4.") {
+					// That version lists its members without a quorum: it ignores the request for a linearizable list.
+					maps.DeleteFunc(theirs, func(call string, _ error) bool { return strings.HasPrefix(call, "members,") })
+				}
 				served := 0
 				for call, err := range theirs {
 					if err != nil {

@@ -45,7 +45,8 @@ func TestSnapshot_RoundTrips(t *testing.T) {
 
 			for _, command := range [][]string{{"snapshot", "status"}, {"hashkv"}} {
 				command = append(command, back+".db", "--write-out=json")
-				if theirs, ours := run(t, etcdutl37, command...), run(t, process.Binary(t), command...); theirs != ours {
+				// etcdutl runs last, because it changes the file, which then fails its checksum.
+				if ours, theirs := run(t, process.Binary(t), command...), run(t, etcdutl37, command...); theirs != ours {
 					t.Errorf("%q prints %s, and in etcdutl %s", command, ours, theirs)
 				}
 			}

@@ -9,8 +9,12 @@ const [address, descriptors, ca] = process.argv.slice(2);
 const api = grpc.loadPackageDefinition(
   loader.loadFileDescriptorSetFromBuffer(fs.readFileSync(descriptors), { keepCase: true, longs: String })).etcdserverpb;
 const credentials = ca ? grpc.credentials.createSsl(fs.readFileSync(ca)) : grpc.credentials.createInsecure();
-const limits = { 'grpc.max_receive_message_length': 64 << 20, 'grpc.max_send_message_length': 64 << 20 };
-const client = (service) => new service(address, credentials, limits);
+const settings = {
+  'grpc.max_receive_message_length': 64 << 20,
+  'grpc.max_send_message_length': 64 << 20,
+  'grpc.ssl_target_name_override': 'localhost', // Node rejects an IP address as the name of a TLS server
+};
+const client = (service) => new service(address, credentials, settings);
 const kv = client(api.KV), leases = client(api.Lease), watches = client(api.Watch);
 
 const call = (of, method, request, options = {}) => new Promise((resolve, reject) =>
