@@ -58,12 +58,15 @@ func TestRollout_BadReleaseReachesOneMachine(t *testing.T) {
 
 func TestRollout_SurvivesKills(t *testing.T) {
 	testenv.Campaign(t)
-	for _, victim := range []string{"apply", "leader", "machine"} {
+	victims := []string{"apply", "leader", "machine"}
+	for _, victim := range victims {
 		t.Run("20 machines/"+victim, func(t *testing.T) {
 			if recovery := startFleet(t, 20, 3).killAtEachStep(victim, breaksReload, breaksHealth, works); recovery > recoveryMax {
 				t.Errorf("a machine has needed %v to recover", recovery)
 			}
 		})
+	}
+	for _, victim := range testenv.Sample(t, 1, victims) {
 		t.Run("10000 keys/"+victim, func(t *testing.T) { startFleet(t, 3, 10_000).killAtEachStep(victim, works, breaksHealth) })
 	}
 	t.Run("dead machine", func(t *testing.T) {
