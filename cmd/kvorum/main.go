@@ -56,6 +56,7 @@ func newRoot() *cobra.Command {
 	a.Add(root, entries...)
 	a.Hooks.Restore.Set(recovery.ServerRestorer)
 	a.Hooks.TrialRestore.Set(recovery.TryRestore)
+	a.Hooks.ReadFolder.Set(recovery.ReadFolder)
 	a.Hooks.Defragment.Set(server.Defragment)
 	a.Hooks.CertCommands.Set(access.CertCommands())
 	a.Hooks.DataDirs = local.DoctorDirs()

@@ -165,7 +165,8 @@ const noAPIHint = "This command requires a kvorum server that was started withou
 const UserNotFoundHint = "To list the users that exist: {{program}} user list"
 
 // OlderStateHint says how to get keys back whose history was compacted.
-const OlderStateHint = `An older state is only in backups: see "Restore one prefix" in the manual (docs/guides/backup.md).`
+const OlderStateHint = `An older state is only in backups, from which "kvorum restore-prefix --backup" restores it: ` +
+	`see "Restore one prefix" in the manual (docs/guides/backup.md).`
 
 const failedLoginsHint = "After failed logins of a user, its logins from the same address are delayed or rejected, " +
 	"even with the correct password: stop the clients that use an old password, and retry."

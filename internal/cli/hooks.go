@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/backup/archive"
+	"github.com/kvorum/kvorum/internal/feature/release/plan"
 )
 
 // Hooks connect client commands to the code and files of a server, which they must not use themselves. The program sets
@@ -15,6 +16,7 @@ import (
 type Hooks struct {
 	Restore      Hook[Restorer]         // adds "snapshot restore"
 	TrialRestore Hook[TrialRestorer]    // adds "backup verify --restore"
+	ReadFolder   Hook[FolderReader]     // adds "restore-prefix --backup"
 	Defragment   Hook[Defragmenter]     // adds "defrag --data-dir"
 	CertCommands Hook[[]*cobra.Command] // adds subcommands of cert
 
@@ -62,6 +64,26 @@ type Defragmenter func(ctx context.Context, dataDir string) error
 
 // A TrialRestorer restores a backup to a temporary directory.
 type TrialRestorer func(context.Context, TrialOptions) (Trial, error)
+
+// A FolderReader reads the keys with a prefix from backups or a snapshot.
+type FolderReader func(context.Context, FolderOptions) (SavedFolder, error)
+
+// FolderOptions select a saved state, by default the newest, and a prefix in it.
+type FolderOptions struct {
+	From     archive.Options
+	History  string
+	At       time.Time
+	Revision int64
+	Prefix   string
+	Progress func(step string, done, total int64)
+}
+
+// SavedFolder is the result of a FolderReader.
+type SavedFolder struct {
+	Revision int64
+	Time     time.Time
+	Keys     []plan.Key // in ascending order
+}
 
 // A Restorer implements "snapshot restore".
 type Restorer struct {

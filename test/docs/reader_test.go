@@ -39,7 +39,7 @@ var notRun = []omission{
 	{"kvorum restore --", "needs backups of the time or revision in the document"},
 	{"curl --cacert", "needs a secured cluster; TestGuides gives curl these arguments"},
 	{"kvorum --endpoints http", "needs a second cluster"},
-	{"kvorum apply old.yaml", "TestGuides_RestoreOnePrefix runs it"},
+	{"kvorum restore-prefix /config/ --backup", "TestGuides_RestoreOnePrefix runs it"},
 	{"kvorum --user shop put /other", "fails, as the document says"},
 
 	{"export", "the test sets these variables itself"},

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
-	"github.com/kvorum/kvorum/internal/testenv/port"
 )
 
 // TestGuides_RestoreOnePrefix follows the section to which commands refer if a state is only in backups.
@@ -18,7 +17,7 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	t.Parallel()
 	r := newSecuredReader(t)
 	r.clientEnv = r.env // the reader is root
-	r.here = strings.NewReplacer("127.0.0.1:23791", port.Free(t), "127.0.0.1:23801", port.Free(t), "4711", "2")
+	r.here = strings.NewReplacer("4711", "2")
 	r.run(t, "kvorum put /config/colour blue && kvorum backup now")
 	r.run(t, "kvorum del /config/colour && kvorum put /other 1 && kvorum put /config/added 1 && kvorum compaction 4")
 
@@ -32,26 +31,43 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	r.follow(t, steps(section))
 	r.expect(t, r.env, step{command: "kvorum get --prefix /", prints: "/config/colour blue /other 1"}, false)
 	r.run(t, `test -z "$(kvorum get /config/added)"`)
+}
 
-	// A reader without a password gives the temporary server one, which the cluster does not get.
-	_, remedy, _ := strings.Cut(read(t, "../../docs/reference/backups.md"), "# If you have no password\n")
-	reset := steps(remedy)[0].command
-	r.run(t, `KVORUM_PASSWORD=$(`+reset+`) kvorum --endpoints http://127.0.0.1:23791 export /config/ && kvorum get /other`)
+// TestRestorePrefix_FromASnapshot restores a folder with stages, and undoes that.
+func TestRestorePrefix_FromASnapshot(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	r := newSecuredReader(t)
+	r.run(t, `printf 'a\0\377' | kvorum put /app/binary && kvorum put /app/same 1 && kvorum put /app-other 1`)
+	r.run(t, `kvorum put /app/leased 1 --lease "$(kvorum lease grant 600 | cut -d' ' -f2)"`)
+	r.run(t, "kvorum get /app/binary > before && kvorum snapshot save state.db")
+	r.run(t, "kvorum put /app/binary new && kvorum del /app/leased && kvorum put /app/added 1 && kvorum put /app-other 2")
+	r.run(t, "kvorum release stages /app/ 1,100% && mkdir tmp && head -c -1 state.db > damaged.db")
 
-	// The command prints the steps of the manual, and never replaces existing data.
-	r.work = t.TempDir()
-	const restore = "kvorum restore --prefix /config/ --data-dir scratch"
-	printed, err := r.try(t.Context(), r.env, restore)
-	var documented []string
-	for _, s := range steps(section) {
-		documented = append(documented, s.command)
+	for command, want := range map[string]string{
+		"/typo/ --backup state.db":          "has no key that begins with",
+		"/app/ --backup state.db --at 2":    "has only one state",
+		"/app/ --backup state.db --until 2": "until",
+		"/app/ --backup damaged.db":         "Nothing was changed",
+		"/app/ --backup missing":            "missing",
+		"/app/ --at 2 --identity key":       "require --backup",
+	} {
+		if _, err := r.try(t.Context(), r.env, "TMPDIR=$PWD/tmp kvorum restore-prefix "+command); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v", command, err)
+		}
 	}
-	if other := missed("```\n"+printed+"```", documented); err != nil || len(other) > 0 || !strings.Contains(printed, "--prune") {
-		t.Errorf("error: %v; the manual lacks %q; printed:\n%s", err, other, printed)
+	const now = "kvorum get --prefix /app"
+	r.expect(t, r.env, step{command: now, prints: "/app-other 2 /app/added 1 /app/binary new /app/same 1"}, false)
+
+	printed, err := r.try(t.Context(), r.env, "TMPDIR=$PWD/tmp kvorum restore-prefix /app/ --backup state.db")
+	_, undo, found := strings.Cut(printed, "To undo this: ")
+	if err != nil || !found || !strings.Contains(printed, "1 key with a lease: not changed") {
+		t.Fatalf("%v; printed:\n%s", err, printed)
 	}
-	if _, err := r.try(t.Context(), r.env, restore); !strings.Contains(fmt.Sprint(err), "new or empty directory") {
-		t.Errorf("a restore into a directory with data: %v", err)
-	}
+	r.run(t, `kvorum get /app/binary | cmp - before && test -z "$(kvorum get /app/added; kvorum get /app/leased; ls tmp)"`)
+	undo, _, _ = strings.Cut(undo, "\n")
+	r.run(t, undo)
+	r.expect(t, r.env, step{command: now, prints: "/app-other 2 /app/added 1 /app/binary new /app/same 1"}, false)
 }
 
 // TestGuides_FreeAPrefixQuota follows the advice of a write that exceeds the quota of a prefix.

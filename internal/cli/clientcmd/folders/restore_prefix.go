@@ -18,11 +18,11 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/system/shell"
-	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
 
 type restoreFlags struct {
 	at, until       history.RevisionFlag
+	backup          backupFlags
 	dryRun, skipTTL bool
 	hider           hider
 	wait            waitFlag
@@ -55,6 +55,10 @@ runs: changed and deleted keys get their values back, and keys that did not exis
 deleted. On a terminal, the command shows what would change, and asks. With --until, only
 changes up to that state are undone: keys that were changed later stay as they are.
 
+The state comes from the cluster's history. After a compaction, add --backup with the location
+of the backups (--backup-to), or with a snapshot file. --at then defaults to the newest saved
+state. The command restores a temporary copy in $TMPDIR, and deletes it again.
+
 Prefixes match literally: /config also matches /config-old/, but /config/ does not.
 
 Keys with a lease stay as they are, since running programs own them. So do keys that change
@@ -63,18 +67,20 @@ they exceed the limits of a transaction.`,
 		Example: `
 {{program}} restore-prefix /config/ --at "10 minutes ago" --dry-run
 {{program}} restore-prefix /config/ --at 1200
-{{program}} restore-prefix /config/ --at 1200 --until 1201    # undo only the change of revision 1201`,
+{{program}} restore-prefix /config/ --at 1200 --until 1201    # undo only the change of revision 1201
+{{program}} restore-prefix /config/ --backup /mnt/backups --at "2 hours ago"`,
 		Args:              cli.OneArg("prefix"),
 		SuggestFor:        []string{"undo", "rollback"},
 		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if flags.at.Text == "" {
-				return exit.BadArgsf("--at is missing: %s", timeparse.PointHelp)
-			}
 			if args[0] == "" && !flags.dryRun {
 				if err := flags.allKeys.Require(`"" would restore every key of the store, and delete the newer ones`); err != nil {
 					return err
 				}
+			}
+			saved, err := flags.backup.load(cmd, args[0], flags.at.Text)
+			if err != nil {
+				return err
 			}
 			need := rights.Write(rights.Prefix(args[0]))
 			if flags.dryRun {
@@ -83,7 +89,7 @@ they exceed the limits of a transaction.`,
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				result := &restored{Prefix: args[0], DryRun: flags.dryRun}
 				err := flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
-					return restorePrefix(ctx, a, cmd, s, args[0], flags, result)
+					return restorePrefix(ctx, a, cmd, s, args[0], saved, flags, result)
 				})
 				result.Machines = withOutcomes(flags.wait.awaited)
 				return err
@@ -94,6 +100,7 @@ they exceed the limits of a transaction.`,
 	flags.until.Register(cmd.Flags(), "until", "skip keys that were changed after this state")
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
 	flags.hider.registerForWrite(cmd, &flags.dryRun)
+	flags.backup.register(a, cmd)
 	flags.confirmation.Register(cmd)
 	flags.allKeys.Register(a, cmd.Flags())
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
@@ -155,39 +162,59 @@ func explainCompacted(ctx context.Context, a *cli.App, c *clientv3.Client, prefi
 	return &exit.Failure{Code: exit.Error, Err: rpctypes.ErrCompacted, Hint: hint}
 }
 
-// restorePrefix fills in result, and returns the revision of its last write, if any.
-func restorePrefix(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, prefix string, flags restoreFlags, result *restored,
-) (last int64, err error) {
+// restoration is a planned restore.
+type restoration struct {
+	*plan.Restored
+	revision, until int64
+	details         map[string]apiclient.Difference // times and users to show, by key
+}
+
+// planFromHistory plans a restore from the cluster's history. With shows, it keeps the details of each difference.
+func planFromHistory(ctx context.Context, a *cli.App, s *cli.Session, prefix string, flags restoreFlags, shows bool) (r restoration, err error) {
 	get := s.Getter(ctx)
-	revision, err := flags.at.Resolve(get)
-	if err != nil {
-		return 0, err
+	if r.revision, err = flags.at.Resolve(get); err != nil {
+		return r, err
 	}
-	until, err := flags.until.Resolve(get)
-	if err != nil {
-		return 0, err
+	if r.until, err = flags.until.Resolve(get); err != nil {
+		return r, err
 	}
-	if until > 0 && until < revision {
-		return 0, exit.BadArgsf("--until is revision %d, which is before revision %d of --at", until, revision)
+	if r.until > 0 && r.until < r.revision {
+		return r, exit.BadArgsf("--until is revision %d, which is before revision %d of --at", r.until, r.revision)
 	}
 	var changedLater plan.Differences
-	if until > 0 {
-		changedLater = differences(get, prefix, until, 0, nil)
+	if r.until > 0 {
+		changedLater = differences(get, prefix, r.until, 0, nil)
 	}
-	ask := !flags.dryRun && flags.confirmation.Asks(cmd)
-	details := map[string]apiclient.Difference{} // times and users to show, by key
-	planned, err := plan.Restore(prefix, differences(get, prefix, revision, until, func(d apiclient.Difference) {
-		if flags.dryRun || ask {
-			details[d.Name()] = d
+	r.details = map[string]apiclient.Difference{}
+	r.Restored, err = plan.Restore(prefix, differences(get, prefix, r.revision, r.until, func(d apiclient.Difference) {
+		if shows {
+			r.details[d.Name()] = d
 		}
 	}), changedLater, plan.TTLs(flags.skipTTL))
 	if errors.Is(err, rpctypes.ErrCompacted) {
-		return 0, explainCompacted(ctx, a, s.Client, prefix, revision)
+		err = explainCompacted(ctx, a, s.Client, prefix, r.revision)
+	}
+	return r, err
+}
+
+// restorePrefix restores the saved keys, or a state of the history if saved is nil. It fills in result, and returns the revision
+// of its last write, if any.
+func restorePrefix(
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, prefix string, saved *cli.SavedFolder, flags restoreFlags,
+	result *restored,
+) (last int64, err error) {
+	ask := !flags.dryRun && flags.confirmation.Asks(cmd)
+	var planned restoration
+	if saved == nil {
+		planned, err = planFromHistory(ctx, a, s, prefix, flags, flags.dryRun || ask)
+	} else {
+		planned.revision = saved.Revision
+		planned.Restored, err = planFromBackup(ctx, readFolder(a, cmd, s.Client, prefix, 0), saved.Keys, plan.TTLs(flags.skipTTL))
 	}
 	if err != nil {
 		return 0, err
 	}
+	revision, until := planned.revision, planned.until
 	unreadable := checkReadable(ctx, cmd, s, prefix)
 	if unreadable != nil && len(planned.Changes) == 0 {
 		return 0, unreadable
@@ -199,8 +226,8 @@ func restorePrefix(
 	result.At, result.Changes, result.Kept = revision, len(all), planned.Owned+later
 	cli.SetResult(cmd, result)
 	for i, change := range all {
-		if d := details[change.Key]; flags.dryRun || (ask && i < shownMax) {
-			if !flags.hider.values(func() { diff(p, change.Key, d.To, d.From) }) {
+		if d, known := planned.details[change.Key]; flags.dryRun || (ask && i < shownMax) {
+			if !known || !flags.hider.values(func() { diff(p, change.Key, d.To, d.From) }) {
 				showChange(p, change, "", flags.hider)
 			}
 		}
@@ -221,7 +248,9 @@ func restorePrefix(
 	if len(all) == 0 {
 		p.Linef("Restored 0 keys as of revision %d.", revision)
 		p.Linef("Nothing was changed: the keys are as they were at revision %d.", revision)
-		hintDeleted(a, p, get, prefix, revision)
+		if saved == nil {
+			hintDeleted(a, p, s.Getter(ctx), prefix, revision)
+		}
 		return 0, nil
 	}
 	if ask {

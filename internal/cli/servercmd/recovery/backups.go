@@ -22,3 +22,12 @@ func TryRestore(ctx context.Context, o cli.TrialOptions) (cli.Trial, error) {
 	t, err := restore.Try(ctx, restore.ArchiveOptions{From: o.From, History: o.History, Progress: o.Progress}, o.Cluster)
 	return cli.Trial(t), err
 }
+
+// ReadFolder reads the backups for "kvorum restore-prefix --backup".
+func ReadFolder(ctx context.Context, o cli.FolderOptions) (cli.SavedFolder, error) {
+	local.UseServiceBackups()
+	local.KeepFilesPrivate()
+	from := restore.ArchiveOptions{From: o.From, At: o.At, Revision: o.Revision, History: o.History, Progress: o.Progress}
+	f, err := restore.ReadFolder(ctx, from, o.Prefix)
+	return cli.SavedFolder(f), err
+}

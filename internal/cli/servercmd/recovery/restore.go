@@ -175,7 +175,7 @@ func linkDataDir(w io.Writer, link, dataDir string) {
 // RestoreCommand returns the command restore.
 func RestoreCommand(*cli.App) *cobra.Command {
 	var o restore.ArchiveOptions
-	var at, identity, name, prefix string
+	var at, identity, name string
 	cmd := cli.Narrated(&cobra.Command{
 		Use:   "restore [LOCATION]",
 		Short: "Restore the data of a cluster from its backups",
@@ -193,8 +193,7 @@ again. --bump-revision=0 disables it.
 If authentication is enabled in the newest saved state, a restore of an earlier state keeps
 the newest users and roles, so that it grants no access that was withdrawn since.
 
-With --prefix, the cluster keeps running. The command restores a temporary copy into a new
---data-dir, with its history, and prints the steps that copy the prefix to the cluster.
+To restore one folder while the cluster keeps running, use "kvorum restore-prefix --backup".
 
 LOCATION is the value of --backup-to: a directory, or ` + config.BackupURLForms() + `.
 It is not needed if KVORUM_BACKUP_TO is set, which servers read too. It may also be one
@@ -202,8 +201,7 @@ full backup (*.db.zst) or a snapshot, which lacks the later changes.`,
 		Example: `
 kvorum restore /mnt/backups
 kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
-kvorum restore /mnt/backups --at 10m          # ten minutes ago
-kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
+kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			local.UseServiceBackups()
@@ -211,12 +209,6 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			settings, err := local.ServerSettings(name)
 			if err != nil {
 				return err
-			}
-			if cmd.Flags().Changed("prefix") {
-				if err := checkPrefixRestore(prefix, o.DataDir); err != nil {
-					return err
-				}
-				o.BumpRevision = 0
 			}
 			if !cmd.Flags().Changed("bump-revision") {
 				o.Now = time.Now()
@@ -245,7 +237,7 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 				}
 				o.At, o.Revision = point.Time, cmp.Or(point.Revision, o.Revision)
 			}
-			if prefix == "" && o.AuthorityFile == "" && mayLoseAuthority(settings, o.DataDir) {
+			if o.AuthorityFile == "" && mayLoseAuthority(settings, o.DataDir) {
 				warnBeforeNewAuthority(cmd.ErrOrStderr(), o.DataDir)
 			}
 			progress := tty.NewProgress(cmd)
@@ -274,10 +266,6 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			for line := range strings.Lines(r.Warning) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", strings.TrimSpace(line))
 			}
-			if prefix != "" {
-				printPrefixSteps(out, prefix, o.DataDir)
-				return nil
-			}
 			printNextSteps(out, o.DataDir, r.Kept, chosen, isPodCommand())
 			return nil
 		},
@@ -291,8 +279,6 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 	fs.StringVar(&o.AuthorityFile, "authority-file", "", "copy of the cluster's tls/authority.pem, if the data directory has lost it")
 	fs.Uint64Var(&o.BumpRevision, "bump-revision", state.DefaultBump, "increase the revision by this number; 0 keeps revisions and history. The default grows with the clock")
 	fs.BoolVar(&o.OldUsers, "old-users", false, "restore the users and roles of the chosen state too, instead of the newest saved ones")
-	fs.StringVar(&prefix, "prefix", "", "restore a temporary copy, and print how to copy this prefix to the running cluster")
-	cmd.MarkFlagsMutuallyExclusive("prefix", "bump-revision")
 	addHistoryFlag(cmd, &o)
 	return cmd
 }

@@ -1,0 +1,101 @@
+package folders
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/internal/backup/archive"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/feature/release/plan"
+	"github.com/kvorum/kvorum/internal/system/timeparse"
+)
+
+// backupFlags are the flags with which restore-prefix takes its state from backups instead of the cluster's history.
+type backupFlags struct {
+	read    cli.FolderReader
+	options cli.FolderOptions
+}
+
+// register adds the flags if the program can restore.
+func (b *backupFlags) register(a *cli.App, cmd *cobra.Command) {
+	a.Hooks.ReadFolder.WhenSet(func(read cli.FolderReader) {
+		b.read = read
+		fs := cmd.Flags()
+		fs.StringVar(&b.options.From.Location, "backup", "", "take the state from the backups at this location, or from this snapshot file")
+		fs.StringVar(&b.options.From.IdentityFile, "identity", "", "file with the age private key for encrypted backups")
+		fs.StringVar(&b.options.History, "history", "", "use only the backups of the history with this ID, or its first digits")
+		cmd.MarkFlagsMutuallyExclusive("backup", "until")
+	})
+}
+
+// load returns the saved keys of a prefix at the point at, or in the newest state if that is empty. It returns nil without --backup.
+func (b *backupFlags) load(cmd *cobra.Command, prefix, at string) (*cli.SavedFolder, error) {
+	o := b.options
+	switch {
+	case cmd.Flags().Changed("backup") && o.From.Location == "":
+		return nil, exit.BadArgsf("--backup is empty")
+	case o.From.Location == "" && (o.From.IdentityFile != "" || o.History != ""):
+		return nil, exit.BadArgsf("--identity and --history require --backup")
+	case o.From.Location == "" && at == "":
+		return nil, exit.BadArgsf("--at is missing: %s", timeparse.PointHelp)
+	case o.From.Location == "":
+		return nil, nil
+	case at != "":
+		point, err := timeparse.ParsePoint(at, time.Now())
+		if err != nil {
+			return nil, exit.BadArgsf("%w", err)
+		}
+		o.At, o.Revision = point.Time, point.Revision
+	}
+	progress := tty.NewProgress(cmd)
+	o.Prefix, o.Progress = prefix, progress.Set
+	saved, err := b.read(cmd.Context(), o)
+	progress.Finish()
+	switch {
+	case cmd.Context().Err() != nil:
+		return nil, exit.ByInterrupt()
+	case errors.Is(err, archive.ErrNoIdentity):
+		return nil, fmt.Errorf("%w: pass it with --identity", err)
+	case err != nil:
+		return nil, &exit.Failure{Code: exit.Error, Err: err, Hint: "Nothing was changed."}
+	case len(saved.Keys) == 0: // a wrong file or time would otherwise empty the folder
+		return nil, &exit.Failure{
+			Code: exit.NotFound, Err: fmt.Errorf("the backup has no key that begins with %q at revision %d", prefix, saved.Revision),
+			Hint: "Nothing was changed. Check the prefix, or choose an earlier state with --at.",
+		}
+	}
+	cmd.PrintErrf("The backup has revision %d, the state at %s.\n", saved.Revision, saved.Time.Local().Format(time.DateTime))
+	return &saved, nil
+}
+
+// planFromBackup plans to restore the saved keys of the folder that r reads. Backups may come from another cluster, so it
+// compares contents, not revisions.
+func planFromBackup(ctx context.Context, r *reader, saved []plan.Key, ttls plan.TTLs) (planned *plan.Restored, err error) {
+	err = r.withNewest(ctx, func(now plan.Target) (err error) {
+		var all []plan.Difference
+		err = plan.Join(plan.Folder{Prefix: r.prefix, Keys: plan.List(saved)}, now.Folder, func(name string, from, to plan.Key) {
+			if from.Exists() != to.Exists() || !bytes.Equal(from.Value, to.Value) {
+				all = append(all, plan.Difference{Name: r.prefix + name, From: from, To: to})
+			}
+		})
+		if err != nil {
+			return err
+		}
+		planned, err = plan.Restore(r.prefix, func(yield func(plan.Difference, error) bool) {
+			for _, d := range all {
+				if !yield(d, nil) {
+					return
+				}
+			}
+		}, nil, ttls)
+		return err
+	})
+	return planned, err
+}
