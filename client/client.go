@@ -31,6 +31,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/connect/permission"
+	"github.com/kvorum/kvorum/internal/feature/lock"
 )
 
 // Config is the configuration of etcd's client. Most programs set only Endpoints, TLS, Username and Password.
@@ -44,6 +45,7 @@ type Client struct {
 
 	conn      *cluster.Conn
 	login     login
+	spares    *lock.Spares
 	resolvers sync.Map // *resolver by the name of its service
 	workers   sync.Map // its keys are the *activeWorker of each call of Work
 	panicked  panicFlag
@@ -77,7 +79,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{KV: conn.KV, Lease: conn.Lease, Watcher: conn.Watcher, conn: conn, login: loginOf(cfg)}
+	c := &Client{KV: conn.KV, Lease: conn.Lease, Watcher: conn.Watcher, conn: conn, login: loginOf(cfg), spares: lock.NewSpares(conn.Store)}
 	c.open, c.close = context.WithCancelCause(conn.Ctx())
 	c.stopping, c.beginStop = context.WithCancel(c.open)
 	return c, nil
@@ -98,6 +100,7 @@ func (c *Client) Close() error {
 	c.close(ErrClosed)
 	c.mu.Unlock()
 	c.running.Wait()
+	c.spares.Close()
 	c.conn.Close()
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -83,8 +84,7 @@ func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (
 	case o.NoWait:
 		r.Wait = 0
 	}
-	r.Client = lock.Client{PID: os.Getpid(), Command: filepath.Base(os.Args[0])}
-	r.Client.Host, _ = os.Hostname()
+	r.Client, r.Spares = thisProcess(), c.spares
 	var retry pause.Backoff
 	for {
 		held, err := lock.Hold(ctx, c.conn.Store, r)
@@ -97,6 +97,12 @@ func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (
 		}
 	}
 }
+
+// thisProcess describes a holder to operators.
+var thisProcess = sync.OnceValue(func() lock.Client {
+	host, _ := os.Hostname() // the description is optional
+	return lock.Client{Host: host, PID: os.Getpid(), Command: filepath.Base(os.Args[0])}
+})
 
 // Leader returns the value of the leader of an election.
 func (c *Client) Leader(ctx context.Context, name string) (string, error) {

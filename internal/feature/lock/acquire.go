@@ -38,6 +38,9 @@ type Request struct {
 	// the lock, the entry keeps its place until its TTL ends.
 	Ticket string
 
+	// Spares, if not nil, lets Hold use the lease of an earlier lock. It excludes Ticket.
+	Spares *Spares
+
 	// Waiting, if not nil, is called when the request begins to wait, and when it is next behind a foreign key.
 	Waiting func(*BusyError)
 
@@ -107,6 +110,10 @@ type contender struct {
 	timedOut     bool          // the last renewal has timed out
 	blocking     bool          // the entry was seen to hold the lock since the last confirmed renewal; see abandonIfBlocking
 
+	spare     *spare // the lease of an earlier lock, or nil
+	described bool   // the entry has a key below ClientPrefix
+	uncertain bool   // an attempt to enter may still be in flight
+
 	// older has up to olderMax keys that preceded the entry at grant.Revision, newest first. informed means that a response or an
 	// event has just provided them, so that ahead need not read.
 	older    []*mvccpb.KeyValue
@@ -116,24 +123,32 @@ type contender struct {
 // Acquire waits for a lock, and renews its lease meanwhile. Afterwards that is up to the caller; see Hold.
 // If the time to wait ends first, the error is a *BusyError.
 func Acquire(ctx context.Context, s kvstore.Store, r Request) (Grant, error) {
+	return newContender(s, r).acquire(ctx)
+}
+
+func newContender(s kvstore.Store, r Request) *contender {
 	r.Limit, r.Timeout = cmp.Or(r.Limit, 1), cmp.Or(r.Timeout, 5*time.Second)
 	if r.Limit > 1 {
 		value, _ := json.Marshal(semaphore{r.Limit})
 		r.Value = string(value)
 	}
 	r.Client.Since = time.Now().UTC().Truncate(time.Millisecond)
-	c := &contender{Request: r, store: s, grant: Grant{Name: r.Name}}
+	return &contender{Request: r, store: s, grant: Grant{Name: r.Name}}
+}
+
+func (c *contender) acquire(ctx context.Context) (Grant, error) {
+	s := c.store
 	if err := c.begin(ctx); errors.Is(err, ErrLost) {
 		return Grant{}, ErrDropped
 	} else if err != nil {
 		return Grant{}, err
 	}
-	c.store, c.patient = s.WithCallTimeout(c.callTimeout()), s.WithCallTimeout(min(r.Timeout, c.grant.TTL))
+	c.store, c.patient = s.WithCallTimeout(c.callTimeout()), s.WithCallTimeout(min(c.Timeout, c.grant.TTL))
 	err := c.wait(ctx)
 	rejected, _ := errors.AsType[*kvstore.Error](err)
 	conflict := rejected != nil && rejected.Status == http.StatusConflict
-	if err != nil && (r.Ticket == "" || conflict) {
-		_ = revoke(ctx, s, c.grant.Lease, r.Timeout) // otherwise the lease expires
+	if err != nil && (c.Ticket == "" || conflict) {
+		_ = revoke(ctx, s, c.grant.Lease, c.Timeout) // otherwise the lease expires
 	}
 	if errors.Is(err, ErrLost) {
 		err = c.explainLoss(ctx)
@@ -238,7 +253,7 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 	if !c.failingSince.IsZero() && time.Since(c.failingSince) > c.grant.TTL {
 		_, err = c.look(ctx)
 	}
-	if err == nil && time.Since(c.grant.Renewed) > c.fresh() {
+	if err == nil && time.Since(c.grant.Renewed) > c.grant.fresh() {
 		err = c.renew(ctx)
 		if c.timedOut {
 			err = cmp.Or(c.abandonIfBlocking(ctx), err)

@@ -39,6 +39,10 @@ const (
 // begin obtains the lease, and if possible the entry too.
 func (c *contender) begin(ctx context.Context) error {
 	g, deadline := &c.grant, time.Now().Add(c.Timeout)
+	if p := c.spare; p != nil {
+		g.Lease, g.Key, g.TTL, g.Renewed = p.lease, keyOf(c.Name, p.lease), p.ttl, p.renewed
+		return nil
+	}
 	g.Lease = c.leaseID()
 	g.Key = keyOf(c.Name, g.Lease)
 	var err error
@@ -117,10 +121,12 @@ func (c *contender) enter(ctx context.Context) error {
 		case kvstore.Is(err, rpctypes.ErrLeaseNotFound):
 			return ErrLost
 		default:
+			c.uncertain = true
 			return err
 		}
 		r, err = c.store.KV.Txn(ctx, c.entering(described, reads))
 	}
+	c.described = described
 	if seconds := extension.LeaseTTL(r); seconds > 0 {
 		g.TTL = time.Duration(seconds) * time.Second
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -25,15 +26,30 @@ type Held struct {
 	Grant
 	*tenure.Tenure
 	store kvstore.Store
+
+	spares    *Spares
+	requested time.Duration // the TTL of the request
+	described bool
+	reusable  bool // Release may leave the lease to spares
+
+	releasing sync.Mutex // guards isSpare
+	isSpare   bool       // the lease may belong to another lock now
 }
 
 // Hold acquires a lock, and renews it until Release. ctx limits only the wait.
 func Hold(ctx context.Context, s kvstore.Store, r Request) (*Held, error) {
-	g, err := Acquire(ctx, s, r)
+	spare, frequent := r.Spares.take(r.TTL)
+	c := newContender(s, r)
+	c.spare = spare
+	g, err := c.acquire(ctx)
+	if spare != nil && g.Token == 0 && errors.Is(err, ErrDropped) { // the spare lease has ended, which says nothing about the lock
+		c = newContender(s, r)
+		g, err = c.acquire(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
-	h := &Held{Grant: g, store: s}
+	h := &Held{Grant: g, store: s, spares: r.Spares, requested: r.TTL, described: c.described, reusable: frequent && !c.uncertain}
 	h.Tenure = tenure.Keep(g.TTL, g.Renewed, h.renew, h.watch)
 	return h, nil
 }
@@ -69,14 +85,42 @@ func (h *Held) watch(ctx context.Context, t *tenure.Tenure) {
 	})
 }
 
-// Release releases the lock by revoking its lease, even if ctx has ended. After an error the lease expires.
+// Release releases the lock, even if ctx has ended. It revokes the lease, or leaves it to Request.Spares. After an error the
+// lease expires. Release may be called again.
 func (h *Held) Release(ctx context.Context) error {
+	h.releasing.Lock()
+	defer h.releasing.Unlock()
+	if h.isSpare {
+		return nil
+	}
+	defer h.spares.noteRelease()
 	timeout := callTimeout
 	if errors.Is(h.Err(), tenure.ErrExpiring) {
 		timeout = time.Second // the cluster is probably out of reach
 	}
 	h.Close()
+	if h.reusable && h.Err() == nil && time.Since(h.Renewed) < h.fresh() {
+		h.reusable = false
+		began := time.Now()
+		if h.isSpare = h.leave(ctx, timeout) && h.spares.keep(h.Grant, h.requested); h.isSpare {
+			return nil
+		}
+		timeout = max(timeout-time.Since(began), settleTime)
+	}
 	return revoke(ctx, h.store, h.Lease, timeout)
+}
+
+// leave deletes the keys of the lock, and reports whether that is confirmed. It compares the fencing token, because the next
+// entry for this name on this lease has the same key.
+func (h *Held) leave(ctx context.Context, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	request := txn.If(h.Fence(), txn.Delete(h.Key))
+	if h.described {
+		request.Success = append(request.Success, txn.Delete(ClientPrefix+h.Key))
+	}
+	r, err := h.store.KV.Txn(ctx, request)
+	return err == nil && r.Succeeded
 }
 
 // Renew renews the entry of a lease. The error is ErrLost if there is none, and has the status 409 if the entry

@@ -13,7 +13,7 @@ import (
 )
 
 // fresh is the age up to which a renewal is not repeated. A new holder loses at most that much of its TTL.
-func (c *contender) fresh() time.Duration { return min(c.grant.TTL/20, 500*time.Millisecond) }
+func (g Grant) fresh() time.Duration { return min(g.TTL/20, 500*time.Millisecond) }
 
 func (c *contender) renew(ctx context.Context) error {
 	c.informed = false // what it knows is as old as the last renewal

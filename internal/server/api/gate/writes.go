@@ -126,7 +126,7 @@ func (ws *Writes) send(ctx context.Context, w *Write) (state.Outcome, error) {
 // both its Request and its encoding. Prepare does not block, and it takes and counts nothing. If it returns false, the
 // caller uses Propose, which waits or returns the reason.
 func (ws *Writes) Prepare(ctx context.Context, w *Write, client *Client, c state.Command, began time.Time) bool {
-	if txn, ok := c.Request.(*pb.TxnRequest); ok && !state.PlainTxn(txn) {
+	if txn, ok := c.Request.(*pb.TxnRequest); ok && !ws.backend.View().CheapTxn(txn) {
 		return false // even its estimate would delay the other calls of the connection
 	}
 	w.command, w.sent, w.size, w.client, w.began = c, c.Encoded, len(c.Encoded), client, began

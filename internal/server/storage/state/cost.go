@@ -31,6 +31,20 @@ const oldRangeKeys = TxnKeysMax / 10
 // PlainTxn reports whether a transaction is cheap in every state: it has few
 // operations, each concerns one key, and none writes a stored value again.
 func PlainTxn(q *pb.TxnRequest) bool {
+	return plainTxn(q, func(*pb.RangeRequest) bool { return false })
+}
+
+// CheapTxn is PlainTxn for this state. It also accepts ranges with a few small keys, such as the one that a client reads
+// when it enters a free lock.
+func (v *View) CheapTxn(q *pb.TxnRequest) bool {
+	const fewKeys, fewBytes = 8, 16 << 10
+	return plainTxn(q, func(r *pb.RangeRequest) bool {
+		return r.Revision == 0 && !v.keys.VisitsMore(r, fewKeys) && v.keys.Bytes(r) <= fewBytes
+	})
+}
+
+// plainTxn is PlainTxn, but permits the ranges that are small.
+func plainTxn(q *pb.TxnRequest, small func(*pb.RangeRequest) bool) bool {
 	const few = 128
 	if len(q.GetCompare())+len(q.GetSuccess())+len(q.GetFailure()) > few {
 		return false
@@ -42,7 +56,7 @@ func PlainTxn(q *pb.TxnRequest) bool {
 	}
 	for _, branch := range [][]*pb.RequestOp{q.GetSuccess(), q.GetFailure()} {
 		for _, op := range branch {
-			if op.GetRequestTxn() != nil || len(op.GetRequestRange().GetRangeEnd()) > 0 ||
+			if r := op.GetRequestRange(); op.GetRequestTxn() != nil || (len(r.GetRangeEnd()) > 0 && !small(r)) ||
 				op.GetRequestDeleteRange().GetPrevKv() || op.GetRequestPut().GetIgnoreValue() {
 				return false
 			}

@@ -64,7 +64,7 @@ const (
 const fewPairs = 8
 
 // Estimate returns the estimate of a command. leaseMemory is the memory that revoking a lease may take. Estimate visits
-// no range of keys and does not block.
+// only a few keys of a range, and does not block.
 func (v *View) Estimate(c Command, leaseMemory int64) Estimate {
 	e := estimator{view: v, leaseMemory: leaseMemory}
 	e.command(c)
@@ -159,7 +159,7 @@ func (e *estimator) write(request any) {
 	case *pb.TxnRequest:
 		e.txn(q)
 		e.estimate.Operations = max(len(q.GetSuccess()), len(q.GetFailure()))
-		e.estimate.Large = e.estimate.Large || e.pairs > fewPairs || !PlainTxn(q)
+		e.estimate.Large = e.estimate.Large || e.pairs > fewPairs || !e.view.CheapTxn(q)
 	case *pb.LeaseGrantRequest:
 		e.estimate.DiskBytes = leaseDiskBytes
 		e.estimate.MayExceedQuota = true // it depends on the user
