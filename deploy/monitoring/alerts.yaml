@@ -215,6 +215,38 @@ groups:
           findings: configuration-rejected
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#machines
 
+      - alert: KvorumDeadJobs
+        expr: max by (job, queue) (kvorum_queue_jobs{state="dead"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The queue {{ $labels.queue }} has {{ $value }} dead jobs
+          description: They are no longer delivered. "kvorum queues dead {{ $labels.queue }}" shows why they failed.
+          findings: dead-jobs
+          runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#queues
+
+      - alert: KvorumQueueWithoutWorkers
+        expr: |
+          max by (job, queue) (kvorum_queue_oldest_job_seconds) > 300
+          unless max by (job, queue) (max_over_time(kvorum_queue_jobs{state="claimed"}[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs wait in the queue {{ $labels.queue }}, and no worker has claimed one for ten minutes
+          description: Check that its workers run, reach the cluster, and may use the queue.
+          runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#queues
+
+      - alert: KvorumQueueBehind
+        expr: |
+          max by (job, queue) (kvorum_queue_oldest_job_seconds) > 3600
+          and max by (job, queue) (max_over_time(kvorum_queue_jobs{state="claimed"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The oldest waiting job of the queue {{ $labels.queue }} was added {{ $value | humanizeDuration }} ago
+          description: The workers are too few, too slow or stuck. "kvorum queues {{ $labels.queue }}" shows their jobs.
+          runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#queues
+
       - alert: KvorumCertificateExpires
         expr: kvorum_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         for: 1h

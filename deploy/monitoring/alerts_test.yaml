@@ -278,3 +278,23 @@ tests:
               description: The client cannot reconnect after that. "kvorum cert list" shows its user and address.
               findings: client-certificate-expires client-certificate-expired
               runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#certificates-and-backups
+
+  - name: one queue has dead jobs, one no workers, one too few, and one takes a job that was delayed for a day
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_queue_jobs{job="kvorum", instance="m1", queue="failing", state="dead"}', values: "2x20"}
+      - {series: 'kvorum_queue_oldest_job_seconds{job="kvorum", instance="m1", queue="forgotten"}', values: "0+60x20"}
+      - {series: 'kvorum_queue_jobs{job="kvorum", instance="m1", queue="forgotten", state="claimed"}', values: "0x20"}
+      - {series: 'kvorum_queue_oldest_job_seconds{job="kvorum", instance="m1", queue="slow"}', values: "4000+10x20"}
+      - {series: 'kvorum_queue_jobs{job="kvorum", instance="m1", queue="slow", state="claimed"}', values: "4x20"}
+      - {series: 'kvorum_queue_oldest_job_seconds{job="kvorum", instance="m1", queue="reminders"}', values: "0x10 86400 0x8"}
+      - {series: 'kvorum_queue_jobs{job="kvorum", instance="m1", queue="reminders", state="claimed"}', values: "0x20"}
+      - {series: 'kvorum_queue_jobs{job="kvorum", instance="m1", queue="reminders", state="dead"}', values: "0x20"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 16m
+        exp_samples:
+          - {labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumDeadJobs", queue="failing", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumQueueWithoutWorkers", queue="forgotten", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumQueueBehind", queue="slow", severity="warning"}', value: 1}

@@ -111,6 +111,15 @@ func TestQueries_UseWhatMembersExport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	response, err := http.Post(cluster[0].ClientURL()+"/api/v1/queues/mail", "text/plain", strings.NewReader("job"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	wait.For(t, "the metrics of the queue", func() bool {
+		scrape(t, cluster[0].ClientURL(), exported)
+		return exported["kvorum_queue_jobs"] != nil
+	})
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: members.Members[0].ID}
 	if _, err := pb.NewMaintenanceClient(conn).Alarm(t.Context(), alarm); err != nil {
 		t.Fatal(err)
