@@ -244,7 +244,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The oldest waiting job of the queue {{ $labels.queue }} was added {{ $value | humanizeDuration }} ago
-          description: The workers are too few, too slow or stuck. "kvorum queues {{ $labels.queue }}" shows their jobs.
+          description: The workers are too few, too slow or stuck. "kvorum queues show {{ $labels.queue }}" shows their jobs.
           runbook_url: file:///usr/share/doc/kvorum/docs/guides/monitoring.md#queues
 
       - alert: KvorumCertificateExpires
