@@ -70,16 +70,21 @@ func invalidElement(index int, job *queuepb.Job, err error) error {
 
 // EnqueueBatch has a member add jobs in their order. An error concerns all of them; see NeedsSingles.
 func EnqueueBatch(ctx context.Context, s kvstore.Store, name string, jobs []*queuepb.Job, id RequestID) ([]Outcome, error) {
-	r, err := queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), &queuepb.PutRequest{Queue: name, Jobs: jobs})
+	r, err := Send(ctx, s, &queuepb.PutRequest{Queue: name, Jobs: jobs}, id)
 	if err != nil {
 		return nil, err
 	}
+	return OutcomesOf(r, jobs)
+}
+
+// OutcomesOf returns the results of a batch.
+func OutcomesOf(r *queuepb.PutResponse, jobs []*queuepb.Job) ([]Outcome, error) {
 	if len(r.Results) != len(jobs) {
 		return nil, kvstore.Errorf(http.StatusBadGateway, "the server has responded for %d of %d jobs", len(r.Results), len(jobs))
 	}
 	outcomes := make([]Outcome, len(jobs))
 	for i, result := range r.Results {
-		outcomes[i].Added, outcomes[i].Err = addedOf(result)
+		outcomes[i].Added, outcomes[i].Err = AddedOf(result)
 	}
 	return outcomes, nil
 }

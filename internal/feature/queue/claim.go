@@ -51,9 +51,10 @@ func unlessGone(r *pb.TxnResponse, err error) error {
 
 // Acknowledge deletes a job that is done. It succeeds at most once for each job.
 func Acknowledge(ctx context.Context, s kvstore.Store, name string, r Receipt) error {
+	var plan queueplan.Txn
 	k := keysOf(name)
-	return unlessGone(s.KV.Txn(ctx, ifClaimed(k, r,
-		txn.Delete(k.Of(queueplan.Claims, r.ID)), txn.Delete(k.Of(queueplan.Jobs, r.ID)), txn.Delete(k.Of(queueplan.Body, r.ID)))))
+	k.Remove(&plan, r.ID)
+	return unlessGone(s.KV.Txn(ctx, ifClaimed(k, r, plan.Ops...)))
 }
 
 // Renew makes a claim last for ttl from now.
@@ -155,16 +156,19 @@ func (q *queue) release(ctx context.Context, c Caller, r Receipt, how Release) (
 	}
 	ctx, began := kvstore.WithQuotaReserve(ctx), time.Now()
 	return result, q.workerLeases.retry(func() error {
-		ops := []txn.Op{txn.Put(q.Of(queueplan.Jobs, r.ID), job.Encode(), 0)}
+		var plan queueplan.Txn
 		if result.Dead {
-			ops = q.Bury(r.ID, job)
-		} else if how.Delay > 0 {
+			q.Bury(&plan, r.ID, job)
+		} else {
+			plan.Put([]byte(q.Of(queueplan.Jobs, r.ID)), job.Encode(), 0)
+		}
+		if !result.Dead && how.Delay > 0 {
 			lease, err := q.workerLeases.get(ctx, c, began, how.Delay)
 			if err != nil {
 				return err
 			}
-			ops = append(ops, q.Delay(r.ID, q.module.dueTime(began, how.Delay), lease))
+			q.Delay(&plan, r.ID, q.module.dueTime(began, how.Delay), lease)
 		}
-		return unlessGone(c.Store.KV.Txn(ctx, ifClaimed(q.Keys, r, append(ops, txn.Delete(q.Of(queueplan.Claims, r.ID)))...)))
+		return unlessGone(c.Store.KV.Txn(ctx, ifClaimed(q.Keys, r, append(plan.Ops, txn.Delete(q.Of(queueplan.Claims, r.ID)))...)))
 	})
 }

@@ -46,14 +46,20 @@ func (id RequestID) attach(ctx context.Context) context.Context {
 
 // Enqueue has a member add a job. See LacksService for the error of a store that cannot.
 func Enqueue(ctx context.Context, s kvstore.Store, name string, job *queuepb.Job, id RequestID, o ...grpc.CallOption) (Added, error) {
-	r, err := queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), &queuepb.PutRequest{Queue: name, Job: job}, o...)
+	r, err := Send(ctx, s, &queuepb.PutRequest{Queue: name, Job: job}, id, o...)
 	if err != nil {
 		return Added{}, err
 	}
-	return addedOf(r)
+	return AddedOf(r)
 }
 
-func addedOf(r *queuepb.PutResponse) (_ Added, err error) {
+// Send sends a request to a member.
+func Send(ctx context.Context, s kvstore.Store, r *queuepb.PutRequest, id RequestID, o ...grpc.CallOption) (*queuepb.PutResponse, error) {
+	return queuepb.NewQueuesClient(s.Conn).Enqueue(id.attach(ctx), r, o...)
+}
+
+// AddedOf returns the result of a single job.
+func AddedOf(r *queuepb.PutResponse) (_ Added, err error) {
 	if f := r.GetRejection(); f != nil {
 		err = &kvstore.Error{Status: int(f.HttpStatus), Message: f.Message, Exceeded: f.Exceeded}
 	}
@@ -76,10 +82,10 @@ func (m *Module) Put(ctx context.Context, c Caller, name string, job *queuepb.Jo
 // A Submission is a job on its way through add.
 type Submission struct {
 	job     *queuepb.Job
-	Index   int    // in its request
-	Request []byte // equal for the attempts of one request; nil unless that has an ID
-	Command *queuepb.EnqueueCommand
-	delay   *sharedLease // the lease of its delay, or nil
+	Index   int                     // in its request
+	knownID int64                   // not 0 if search has found the job
+	Command *queuepb.EnqueueCommand // without a prefix
+	delay   *sharedLease            // the lease of its delay, or nil
 
 	Added *queuepb.PutResponse
 	Err   error // why it was not added
@@ -127,7 +133,7 @@ func (q *queue) add(ctx context.Context, c Caller, all []*Submission, hasID bool
 		return
 	}
 	for _, s := range known {
-		s.Command = &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: &queuepb.Job{Key: s.job.Key}, OnlyKnown: true}
+		s.Command = &queuepb.EnqueueCommand{Job: &queuepb.Job{Key: s.job.Key}, OnlyKnown: true, KnownId: s.knownID}
 	}
 	if err := execute(ctx, c, known); err != nil {
 		fail(known, err)
@@ -179,14 +185,17 @@ func (q *queue) setCommands(ctx context.Context, c Caller, all []*Submission) er
 }
 
 func (q *queue) setCommand(ctx context.Context, c Caller, began time.Time, s *Submission) (err error) {
-	s.Command = &queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: s.job, Time: began.UnixMilli()}
+	s.Command = &queuepb.EnqueueCommand{Job: s.job, Time: began.UnixMilli(), KnownId: s.knownID}
+	if s.knownID != 0 {
+		return nil
+	}
 	if delay := time.Duration(s.job.Delay); delay > 0 {
 		if s.delay, err = q.producerLeases.share(ctx, c, began, delay); err != nil {
 			return err
 		}
 		s.Command.Due, s.Command.DelayLease = q.module.dueTime(began, delay), s.delay.id
 	}
-	if len(s.job.Key) > 0 {
+	if queueplan.HasKey(s.job) {
 		s.Command.KeyLease, err = q.producerLeases.get(ctx, c, began, time.Duration(s.job.KeyTtl))
 	}
 	return err

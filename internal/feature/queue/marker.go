@@ -34,12 +34,11 @@ var errTooLate = status.Error(codes.Code(fault.AttemptTooOld.Code), fault.Attemp
 // identityOf returns the job by which the repetition of a request is recognized. During an upgrade, two attempts of an HTTP request
 // may reach hosts that fill in different defaults. So the default number of attempts counts as the same number in all versions.
 func identityOf(job *queuepb.Job) *queuepb.Job {
-	if job.Attempts != AttemptsDefault {
-		return job
+	identity := &queuepb.Job{Body: job.Body, Delay: job.Delay, Attempts: job.Attempts, LengthMax: job.LengthMax, Key: job.Key, KeyTtl: job.KeyTtl}
+	if job.Attempts == AttemptsDefault {
+		identity.Attempts = queueplan.AttemptsFallback
 	}
-	return &queuepb.Job{
-		Body: job.Body, Delay: job.Delay, Attempts: queueplan.AttemptsFallback, LengthMax: job.LengthMax, Key: job.Key, KeyTtl: job.KeyTtl,
-	}
+	return identity
 }
 
 // digestOf returns the value of the marker of a job. It must be the same in all versions.

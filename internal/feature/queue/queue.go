@@ -3,12 +3,13 @@
 //
 // A job passes through these functions:
 //
-//  1. Module.Put (enqueue.go) sends it to a member's Service.Enqueue. There, add builds a command, and the state machine applies it
-//     with queueplan.Enqueue.
+//  1. Module.Put (enqueue.go) sends it to a member's Service.Enqueue. There, add and proposal.execute (proposal.go) build a command,
+//     and the state machine applies it with queueplan.Enqueue.
 //  2. Module.Take (take.go) keeps a worker in awaitReservation (wait.go) until the counts show a free job.
 //  3. claim (take.go) calls a member's Service.Claim. There, assign builds a command, and the state machine applies it with
 //     queueplan.Claim.
-//  4. renew, Acknowledge and release (claim.go) are plain transactions.
+//  4. renew, Acknowledge and release (claim.go) are plain transactions. While the queue has a backlog, advance (advance.go)
+//     acknowledges a job and claims the next one with one command.
 //
 // etcd has no such commands. There, the host calls add and assign itself, and runs the planner (race.go).
 package queue

@@ -52,7 +52,7 @@ func (q *queue) enqueueRound(_ context.Context, requests []*enqueueCall) []*enqu
 		if r.Key != requests[0].Key {
 			return false
 		}
-		ops += len(queueplan.EnqueueOutline(r.request).Success)
+		ops += len(queueplan.EnqueueOutline(q.Keys, r.request).Success)
 		bytes += len(r.request.Job.Body) + len(r.request.Job.Key)
 		if ops > batchOpsMax || bytes > batchBytesMax || len(commands) == batchOpsMax {
 			return false
@@ -77,11 +77,12 @@ func (q *queue) enqueueRound(_ context.Context, requests []*enqueueCall) []*enqu
 
 func (q *queue) commitJobs(ctx context.Context, s kvstore.Store, commands []*queuepb.EnqueueCommand) ([]queueplan.Added, error) {
 	for {
-		txn, results, err := queueplan.Enqueue(readerOf(ctx, s), q.Keys, commands...)
-		if txn == nil {
+		var plan queueplan.Txn
+		results, err := queueplan.Enqueue(readerOf(ctx, s), &plan, q.Keys, commands...)
+		if len(plan.Ops) == 0 {
 			return results, err
 		}
-		if written, err := s.KV.Txn(ctx, txn); err != nil || written.Succeeded {
+		if written, err := s.KV.Txn(ctx, plan.Steps()[0]); err != nil || written.Succeeded {
 			return results, err
 		}
 	}
@@ -104,28 +105,29 @@ func (q *queue) claimRound(_ context.Context, requests []*claimCall) []*claimCal
 
 	f := newFinder(ctx, first.Store, q.Keys)
 	f.Cursor = q.race.cursor
-	p, err := queueplan.Claim(f, command)
+	var plan queueplan.Txn
+	_, err := queueplan.Claim(f, &plan, command)
 	q.race.cursor = f.Cursor
 	switch {
 	case err != nil:
 		return failCaller(requests, err)
-	case len(p.Txn.Success) == 0 && f.Free > 0 && q.race.misses < missesMax:
+	case len(plan.Ops) == 0 && f.Free > 0 && q.race.misses < missesMax:
 		q.race.misses++
 		return requests
 	}
 	q.race.misses = 0
-	if len(p.Txn.Success) == 0 {
+	if len(plan.Ops) == 0 {
 		for _, r := range requests {
 			r.finish(new(queuepb.ClaimResponse))
 		}
 		return nil
 	}
 
-	written, err := first.Store.KV.Txn(kvstore.WithQuotaReserve(ctx), p.Txn)
+	written, err := first.Store.KV.Txn(kvstore.WithQuotaReserve(ctx), plan.Nested())
 	if err != nil {
 		return failCaller(requests, err) // claims that were written nevertheless will expire
 	}
-	for i, claim := range p.Claims(written) {
+	for i, claim := range plan.Claims(written) {
 		if claim != nil {
 			batch[i].finish(&queuepb.ClaimResponse{Claims: []*queuepb.Claim{claim}})
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -24,12 +25,25 @@ const namespaceBytesMax = 4 << 10
 
 // Member is the member at which a Module runs. Its methods with a context act for the client of that gRPC call, with its request ID.
 type Member interface {
-	// Enqueue proposes the commands of submissions in one entry, and sets their results. An error concerns all of them. In a batch,
-	// each has its own request ID; see requestid.OfPart.
-	Enqueue(ctx context.Context, all []*Submission, isBatch bool) error
+	// Mark returns the point that the member has reached, or nil before format 12.
+	Mark() *queuepb.Mark
 
-	// Claim proposes a command.
-	Claim(context.Context, *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error)
+	// Add proposes a command. request is equal for the attempts of the call. The response has a result for each job.
+	Add(ctx context.Context, c *queuepb.AddCommand, request []byte) (*queuepb.PutResponse, error)
+
+	// Enqueue is Add for format 11. It proposes a command for each submission in one entry, and sets their results. An error concerns
+	// all of them. In a batch, each has its own request ID; see requestid.OfPart.
+	Enqueue(ctx context.Context, k queueplan.Keys, all []*Submission, isBatch bool) error
+
+	// MayHaveParts returns false if Enqueue has left no record for a batch with the request ID and a number of jobs.
+	MayHaveParts(ctx context.Context, count int) bool
+
+	// Records calls visit for the values that were written below jobs/ after a revision, in order, until it returns false. It is
+	// linearizable, checks no permission, and fails unless the cluster accepts writes.
+	Records(ctx context.Context, k queueplan.Keys, after int64, visit func(key string, value []byte) bool) error
+
+	// Claim proposes a command, or in format 11 its claim.
+	Claim(context.Context, *queuepb.AdvanceCommand) (*queuepb.ClaimResponse, error)
 
 	// IsRepetition reports whether a Claim with the request ID has been executed.
 	IsRepetition(context.Context, *queuepb.ClaimCommand) bool
@@ -82,34 +96,41 @@ func (s Service) Enqueue(ctx context.Context, r *queuepb.PutRequest) (*queuepb.P
 	default:
 		invalid = checkBatch(jobs)
 	}
-	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), invalid, checkRange("search_after", r.SearchAfter, 0, math.MaxInt64))
 	if err != nil {
 		return nil, err
 	}
-	all, hasID := make([]*Submission, len(jobs)), s.header(ctx, requestid.Header) != ""
+	p := proposal{queue: q, all: make([]*Submission, len(jobs)), isBatch: isBatch, hasID: s.header(ctx, requestid.Header) != ""}
 	for i, job := range jobs {
-		all[i] = &Submission{Index: i, job: job}
-		if hasID {
-			all[i].Request, _ = proto.Marshal(&queuepb.EnqueueCommand{Prefix: []byte(q.Keys), Job: identityOf(job)}) // it has no text that could be invalid
+		p.all[i] = &Submission{Index: i, job: job}
+	}
+	if r.SearchAfter != 0 {
+		if err := q.search(ctx, c, p.all, r.SearchAfter); err != nil {
+			return nil, kvstore.StatusOf(err).Err()
 		}
 	}
-	q.add(ctx, c, all, hasID, func(ctx context.Context, _ Caller, some []*Submission) error {
-		return s.Module.member.Enqueue(ctx, some, isBatch)
-	})
-	if isBatch {
-		return batchResponseOf(all)
+	q.add(ctx, c, p.all, p.hasID, p.execute)
+
+	var response *queuepb.PutResponse
+	switch first := p.all[0]; {
+	case isBatch:
+		response, err = batchResponseOf(p.all)
+	case kvstore.Is(first.Err, fault.RequestIDReused):
+		// The first attempt may have been a transaction, before the data had format 11.
+		// Only putOnce can continue it, or tell that it was another request.
+		err = errOtherRecord
+	default:
+		response, err = responseOf(first)
 	}
-	return responseOf(all[0])
+	if err == nil {
+		response.Mark = s.Module.member.Mark()
+	}
+	return response, err
 }
 
 func responseOf(s *Submission) (*queuepb.PutResponse, error) {
 	if e, ok := errors.AsType[*kvstore.Error](s.Err); ok {
 		return &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(e.Status), Message: e.Message, Exceeded: e.Exceeded}}, nil
-	}
-	if kvstore.Is(s.Err, fault.RequestIDReused) {
-		// The first attempt may have been a transaction, before the data had format 11.
-		// Only putOnce can continue it, or tell that it was another request.
-		return nil, errOtherRecord
 	}
 	return s.Added, kvstore.StatusOf(s.Err).Err()
 }
@@ -123,7 +144,7 @@ func batchResponseOf(all []*Submission) (*queuepb.PutResponse, error) {
 	response, isPartial := new(queuepb.PutResponse), slices.ContainsFunc(all, func(s *Submission) bool { return s.Err == nil })
 	for _, s := range all {
 		result, err := responseOf(s)
-		if err != nil && (!isPartial || LacksService(err)) {
+		if err != nil && (!isPartial || LacksService(err) || kvstore.Is(err, fault.RequestIDReused)) {
 			return nil, err
 		} else if err != nil {
 			result = &queuepb.PutResponse{Rejection: &queuepb.Failure{HttpStatus: int32(kvstore.HTTPStatusOf(err)), Message: kvstore.StatusOf(err).Message()}}
@@ -135,7 +156,8 @@ func batchResponseOf(all []*Submission) (*queuepb.PutResponse, error) {
 
 // Claim implements queuepb.QueuesServer.
 func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.ClaimResponse, error) {
-	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkWorkers(r.Workers...))
+	done, invalid := s.parseDone(r.Acknowledge)
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkWorkers(r.Workers...), invalid)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +174,7 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 		}
 	}
 	propose := func(ctx context.Context, _ Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
-		return member.Claim(ctx, command)
+		return member.Claim(ctx, &queuepb.AdvanceCommand{Claim: command, DoneId: done.ID, DoneReceipt: []byte(r.Acknowledge)})
 	}
 
 	response, err := q.assign(ctx, c, r.Workers, propose)
@@ -171,12 +193,19 @@ func (s Service) Take(ctx context.Context, r *queuepb.TakeRequest) (*queuepb.Tak
 	if deadline, ok := ctx.Deadline(); ok { // a call that has moved here has less time left
 		t.Wait = min(t.Wait, deadline.Sub(began)*3/4)
 	}
-	claim, err := s.Module.Take(ctx, c, r.Queue, t)
+	var claim *Claim
+	var gone bool
+	if r.Acknowledge == "" {
+		claim, err = s.Module.Take(ctx, c, r.Queue, t)
+	} else {
+		claim, gone, err = s.Module.queue(r.Queue).advance(ctx, c, t.ID, r.Acknowledge, worker)
+	}
 	if claim == nil {
-		return new(queuepb.TakeResponse), kvstore.StatusOf(err).Err()
+		return &queuepb.TakeResponse{Gone: gone}, kvstore.StatusOf(err).Err()
 	}
 	return &queuepb.TakeResponse{
 		Receipt: claim.Receipt.String(), Id: claim.ID, Attempt: int64(claim.Attempts), Body: claim.Body, Waited: int64(claim.Began.Sub(began)),
+		Backlog: claim.backlog, Gone: gone,
 	}, nil
 }
 

@@ -35,7 +35,8 @@ type Claim struct {
 	Receipt  Receipt
 	Began    time.Time // the claim lasts for its TTL from this time, at least
 
-	result string // the value of extension.ResultHeader, if the take's ID was honored
+	result  string // the value of extension.ResultHeader, if the take's ID was honored
+	backlog bool   // see queuepb.TakeResponse
 }
 
 // Take claims the oldest free job. It returns nil if there is none within the time to wait. The waiting workers of a host are served in
@@ -139,30 +140,40 @@ func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ..
 	if LacksService(err) && len(workers) > 0 {
 		r, err = q.assign(ctx, c, workers, q.race.claims.do)
 	}
-	if err != nil || len(r.Claims) == 0 || r.Claims[0].Receipt == "" {
+	if err != nil {
 		return nil, r, err
+	}
+	claim, err := q.receive(caller, ctx, c, id, r, began)
+	return claim, r, err
+}
+
+// receive returns the claim in the response to a command, or nil. It undoes the claim if the caller has left.
+func (q *queue) receive(caller, ctx context.Context, c Caller, id RequestID, r *queuepb.ClaimResponse, began time.Time) (*Claim, error) {
+	if len(r.Claims) == 0 || r.Claims[0].Receipt == "" {
+		return nil, nil
 	}
 	granted := r.Claims[0]
 	receipt, err := ParseReceipt(granted.Receipt)
 	if err != nil {
-		return nil, r, err
+		return nil, err
 	}
 
 	if caller.Err() != nil {
 		if !r.Repeated { // otherwise another attempt may have delivered it
 			q.undo(ctx, c.Store, receipt, granted.Previous)
 		}
-		return nil, r, caller.Err()
+		return nil, caller.Err()
 	}
 	if r.Repeated { // an unknown part of its TTL has passed
 		switch err := q.renew(ctx, c, receipt, TTLOf(receipt)); {
 		case err == ErrClaimGone:
-			return nil, r, nil
+			return nil, nil
 		case err != nil:
-			return nil, r, err
+			return nil, err
 		}
 	}
 	claim := &Claim{ID: receipt.ID, Attempts: int(queueplan.ParseRecord(granted.Job).Attempts), Body: granted.Body, Receipt: receipt, Began: began}
+	claim.backlog = r.Backlog
 	switch {
 	case id.Text == "":
 	case r.Repeated:
@@ -170,7 +181,7 @@ func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ..
 	case r.Recorded:
 		claim.result = requestid.Executed
 	}
-	return claim, r, nil
+	return claim, nil
 }
 
 // undo takes back the attempt of a worker that has left, unless its repetition has received the claim, and so has renewed it. If that

@@ -25,6 +25,7 @@ type waitingRoom struct {
 	reader   atomic.Pointer[string] // the last caller whose permission was checked
 	reserved atomic.Int64           // the number of reservations that have not ended
 	missed   atomic.Bool            // a worker with a reservation has found no job, so the counts may be wrong
+	isShort  atomic.Bool            // the last round has left workers without a reservation
 
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
@@ -85,6 +86,7 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 			rest = append(rest, r)
 		}
 	}
+	room.isShort.Store(len(rest) > 0)
 	if len(rest) > 0 {
 		next := slices.MinFunc(rest, func(a, b *waitCall) int { return a.request.deadline.Compare(b.request.deadline) })
 		waiting, cancel := context.WithDeadline(untilWoken, next.request.deadline)
@@ -174,6 +176,7 @@ func (q *queue) awaitChange(ctx context.Context, s kvstore.Store, revision int64
 }
 
 func (room *waitingRoom) stopWatching() {
+	room.isShort.Store(false)
 	if room.changes != nil {
 		room.changes.stop()
 	}

@@ -26,8 +26,10 @@ type PutRequest struct {
 	Namespace []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Queue     string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	Job       *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// Instead of job. Each has the request ID followed by "#" and its index.
-	Jobs          []*Job `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	Jobs      []*Job                 `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"` // instead of job
+	// If not 0, an earlier attempt may have added the automatic jobs after this revision, and the cluster may have no record of it. The
+	// member searches the history for them, and adds the missing ones as if they were not automatic.
+	SearchAfter   int64 `protobuf:"varint,6,opt,name=search_after,json=searchAfter,proto3" json:"search_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -90,15 +92,25 @@ func (x *PutRequest) GetJobs() []*Job {
 	return nil
 }
 
+func (x *PutRequest) GetSearchAfter() int64 {
+	if x != nil {
+		return x.SearchAfter
+	}
+	return 0
+}
+
 // Job is a job to add.
 type Job struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Body          []byte                 `protobuf:"bytes,1,opt,name=body,proto3" json:"body,omitempty"`
-	Delay         int64                  `protobuf:"varint,2,opt,name=delay,proto3" json:"delay,omitempty"`
-	Attempts      int64                  `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	LengthMax     int64                  `protobuf:"varint,4,opt,name=length_max,json=lengthMax,proto3" json:"length_max,omitempty"`
-	Key           []byte                 `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
-	KeyTtl        int64                  `protobuf:"varint,6,opt,name=key_ttl,json=keyTtl,proto3" json:"key_ttl,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Body      []byte                 `protobuf:"bytes,1,opt,name=body,proto3" json:"body,omitempty"`
+	Delay     int64                  `protobuf:"varint,2,opt,name=delay,proto3" json:"delay,omitempty"`
+	Attempts  int64                  `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	LengthMax int64                  `protobuf:"varint,4,opt,name=length_max,json=lengthMax,proto3" json:"length_max,omitempty"`
+	Key       []byte                 `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	KeyTtl    int64                  `protobuf:"varint,6,opt,name=key_ttl,json=keyTtl,proto3" json:"key_ttl,omitempty"`
+	// The key only identifies the attempts of this request, which has the position of a Mark. It is stored in the job's record
+	// instead of below ids/.
+	Automatic     bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -175,12 +187,20 @@ func (x *Job) GetKeyTtl() int64 {
 	return 0
 }
 
+func (x *Job) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
 type PutResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Duplicate     bool                   `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	Rejection     *Failure               `protobuf:"bytes,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	Results       []*PutResponse         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"` // for PutRequest.jobs
+	Mark          *Mark                  `protobuf:"bytes,6,opt,name=mark,proto3" json:"mark,omitempty"`       // from format 12, unless this is one of the results
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +263,74 @@ func (x *PutResponse) GetResults() []*PutResponse {
 	return nil
 }
 
+func (x *PutResponse) GetMark() *Mark {
+	if x != nil {
+		return x.Mark
+	}
+	return nil
+}
+
+// Mark is a point that a cluster with format 12 has reached.
+type Mark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	History       uint64                 `protobuf:"fixed64,1,opt,name=history,proto3" json:"history,omitempty"` // of a requestid.Position
+	Offset        uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Revision      int64                  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mark) Reset() {
+	*x = Mark{}
+	mi := &file_queue_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mark) ProtoMessage() {}
+
+func (x *Mark) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mark.ProtoReflect.Descriptor instead.
+func (*Mark) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Mark) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
+func (x *Mark) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Mark) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // Failure is the error of a route.
 type Failure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -255,7 +343,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_queue_proto_msgTypes[3]
+	mi := &file_queue_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -267,7 +355,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[3]
+	mi := &file_queue_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -280,7 +368,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{3}
+	return file_queue_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Failure) GetHttpStatus() int32 {
@@ -309,14 +397,15 @@ type ClaimRequest struct {
 	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	Workers       []*Worker              `protobuf:"bytes,3,rep,name=workers,proto3" json:"workers,omitempty"`
-	Probe         bool                   `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"` // propose nothing, and only report whether the call is a repetition
+	Probe         bool                   `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"`            // propose nothing, and only report whether the call is a repetition
+	Acknowledge   string                 `protobuf:"bytes,5,opt,name=acknowledge,proto3" json:"acknowledge,omitempty"` // see TakeRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
 	*x = ClaimRequest{}
-	mi := &file_queue_proto_msgTypes[4]
+	mi := &file_queue_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +417,7 @@ func (x *ClaimRequest) String() string {
 func (*ClaimRequest) ProtoMessage() {}
 
 func (x *ClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[4]
+	mi := &file_queue_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +430,7 @@ func (x *ClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRequest.ProtoReflect.Descriptor instead.
 func (*ClaimRequest) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{4}
+	return file_queue_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ClaimRequest) GetNamespace() []byte {
@@ -372,6 +461,13 @@ func (x *ClaimRequest) GetProbe() bool {
 	return false
 }
 
+func (x *ClaimRequest) GetAcknowledge() string {
+	if x != nil {
+		return x.Acknowledge
+	}
+	return ""
+}
+
 type Worker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ttl           int64                  `protobuf:"varint,1,opt,name=ttl,proto3" json:"ttl,omitempty"`
@@ -382,7 +478,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_queue_proto_msgTypes[5]
+	mi := &file_queue_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -394,7 +490,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[5]
+	mi := &file_queue_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -407,7 +503,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{5}
+	return file_queue_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Worker) GetTtl() int64 {
@@ -430,13 +526,15 @@ type ClaimResponse struct {
 	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the other workers have no claim although jobs may be free
 	Recorded      bool                   `protobuf:"varint,3,opt,name=recorded,proto3" json:"recorded,omitempty"`     // a repetition with the same request ID gets the same claims
 	Repeated      bool                   `protobuf:"varint,4,opt,name=repeated,proto3" json:"repeated,omitempty"`     // this is such a repetition. A claim that has ended meanwhile is empty
+	Backlog       bool                   `protobuf:"varint,5,opt,name=backlog,proto3" json:"backlog,omitempty"`       // from format 12: further jobs were free
+	Gone          bool                   `protobuf:"varint,6,opt,name=gone,proto3" json:"gone,omitempty"`             // see TakeResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
 	*x = ClaimResponse{}
-	mi := &file_queue_proto_msgTypes[6]
+	mi := &file_queue_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +546,7 @@ func (x *ClaimResponse) String() string {
 func (*ClaimResponse) ProtoMessage() {}
 
 func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[6]
+	mi := &file_queue_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +559,7 @@ func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResponse.ProtoReflect.Descriptor instead.
 func (*ClaimResponse) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{6}
+	return file_queue_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClaimResponse) GetClaims() []*Claim {
@@ -492,6 +590,20 @@ func (x *ClaimResponse) GetRepeated() bool {
 	return false
 }
 
+func (x *ClaimResponse) GetBacklog() bool {
+	if x != nil {
+		return x.Backlog
+	}
+	return false
+}
+
+func (x *ClaimResponse) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
+}
+
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Receipt       string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
@@ -504,7 +616,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_queue_proto_msgTypes[7]
+	mi := &file_queue_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +628,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[7]
+	mi := &file_queue_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +641,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{7}
+	return file_queue_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Claim) GetReceipt() string {
@@ -561,17 +673,20 @@ func (x *Claim) GetBody() []byte {
 }
 
 type TakeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Queue         string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	Worker        *Worker                `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
-	Wait          int64                  `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Queue  string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Worker *Worker                `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
+	Wait   int64                  `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The receipt of a job that is done. One command then acknowledges it and claims the next one, and the call does not wait. This
+	// needs format 12.
+	Acknowledge   string `protobuf:"bytes,4,opt,name=acknowledge,proto3" json:"acknowledge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TakeRequest) Reset() {
 	*x = TakeRequest{}
-	mi := &file_queue_proto_msgTypes[8]
+	mi := &file_queue_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +698,7 @@ func (x *TakeRequest) String() string {
 func (*TakeRequest) ProtoMessage() {}
 
 func (x *TakeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[8]
+	mi := &file_queue_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +711,7 @@ func (x *TakeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeRequest.ProtoReflect.Descriptor instead.
 func (*TakeRequest) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{8}
+	return file_queue_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TakeRequest) GetQueue() string {
@@ -620,21 +735,30 @@ func (x *TakeRequest) GetWait() int64 {
 	return 0
 }
 
-// TakeResponse is empty if no job is free.
+func (x *TakeRequest) GetAcknowledge() string {
+	if x != nil {
+		return x.Acknowledge
+	}
+	return ""
+}
+
+// TakeResponse has no receipt if no job is free.
 type TakeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Receipt       string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	Id            int64                  `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	Attempt       int64                  `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Body          []byte                 `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
-	Waited        int64                  `protobuf:"varint,5,opt,name=waited,proto3" json:"waited,omitempty"` // the TTL began no earlier than this long after the call
+	Waited        int64                  `protobuf:"varint,5,opt,name=waited,proto3" json:"waited,omitempty"`   // the TTL began no earlier than this long after the call
+	Backlog       bool                   `protobuf:"varint,6,opt,name=backlog,proto3" json:"backlog,omitempty"` // further jobs were free, and the server supports TakeRequest.acknowledge
+	Gone          bool                   `protobuf:"varint,7,opt,name=gone,proto3" json:"gone,omitempty"`       // the claim to acknowledge had expired or ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TakeResponse) Reset() {
 	*x = TakeResponse{}
-	mi := &file_queue_proto_msgTypes[9]
+	mi := &file_queue_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +770,7 @@ func (x *TakeResponse) String() string {
 func (*TakeResponse) ProtoMessage() {}
 
 func (x *TakeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[9]
+	mi := &file_queue_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +783,7 @@ func (x *TakeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeResponse.ProtoReflect.Descriptor instead.
 func (*TakeResponse) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{9}
+	return file_queue_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TakeResponse) GetReceipt() string {
@@ -697,6 +821,20 @@ func (x *TakeResponse) GetWaited() int64 {
 	return 0
 }
 
+func (x *TakeResponse) GetBacklog() bool {
+	if x != nil {
+		return x.Backlog
+	}
+	return false
+}
+
+func (x *TakeResponse) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
+}
+
 type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     []byte                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -708,7 +846,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_queue_proto_msgTypes[10]
+	mi := &file_queue_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +858,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[10]
+	mi := &file_queue_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +871,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{10}
+	return file_queue_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RenewRequest) GetNamespace() []byte {
@@ -766,7 +904,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_queue_proto_msgTypes[11]
+	mi := &file_queue_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +916,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[11]
+	mi := &file_queue_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +929,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{11}
+	return file_queue_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RenewResponse) GetGone() bool {
@@ -816,7 +954,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_queue_proto_msgTypes[12]
+	mi := &file_queue_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -828,7 +966,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[12]
+	mi := &file_queue_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -841,7 +979,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{12}
+	return file_queue_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReleaseRequest) GetNamespace() []byte {
@@ -904,7 +1042,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_queue_proto_msgTypes[13]
+	mi := &file_queue_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1054,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[13]
+	mi := &file_queue_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1067,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{13}
+	return file_queue_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReleaseResponse) GetGone() bool {
@@ -953,7 +1091,7 @@ func (x *ReleaseResponse) GetDelaySeconds() int64 {
 	return 0
 }
 
-// EnqueueCommand adds a job.
+// EnqueueCommand adds a job. It is a command in format 11, which ignores known_id and Job.automatic.
 type EnqueueCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"` // of all keys of the queue
@@ -963,13 +1101,14 @@ type EnqueueCommand struct {
 	DelayLease    int64                  `protobuf:"varint,5,opt,name=delay_lease,json=delayLease,proto3" json:"delay_lease,omitempty"`
 	KeyLease      int64                  `protobuf:"varint,6,opt,name=key_lease,json=keyLease,proto3" json:"key_lease,omitempty"`
 	OnlyKnown     bool                   `protobuf:"varint,7,opt,name=only_known,json=onlyKnown,proto3" json:"only_known,omitempty"` // add nothing, and only recognize a duplicate or a repetition
+	KnownId       int64                  `protobuf:"varint,8,opt,name=known_id,json=knownId,proto3" json:"known_id,omitempty"`       // add nothing, since an earlier attempt has added this job
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EnqueueCommand) Reset() {
 	*x = EnqueueCommand{}
-	mi := &file_queue_proto_msgTypes[14]
+	mi := &file_queue_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1120,7 @@ func (x *EnqueueCommand) String() string {
 func (*EnqueueCommand) ProtoMessage() {}
 
 func (x *EnqueueCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[14]
+	mi := &file_queue_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1133,7 @@ func (x *EnqueueCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueCommand.ProtoReflect.Descriptor instead.
 func (*EnqueueCommand) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{14}
+	return file_queue_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EnqueueCommand) GetPrefix() []byte {
@@ -1046,6 +1185,127 @@ func (x *EnqueueCommand) GetOnlyKnown() bool {
 	return false
 }
 
+func (x *EnqueueCommand) GetKnownId() int64 {
+	if x != nil {
+		return x.KnownId
+	}
+	return 0
+}
+
+// AddCommand adds the jobs of one request, from format 12.
+type AddCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Jobs          []*EnqueueCommand      `protobuf:"bytes,2,rep,name=jobs,proto3" json:"jobs,omitempty"` // without prefixes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddCommand) Reset() {
+	*x = AddCommand{}
+	mi := &file_queue_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddCommand) ProtoMessage() {}
+
+func (x *AddCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddCommand.ProtoReflect.Descriptor instead.
+func (*AddCommand) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AddCommand) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *AddCommand) GetJobs() []*EnqueueCommand {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+// AdvanceCommand is a ClaimCommand that may first acknowledge a job, from format 12.
+type AdvanceCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claim         *ClaimCommand          `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
+	DoneId        int64                  `protobuf:"varint,2,opt,name=done_id,json=doneId,proto3" json:"done_id,omitempty"` // 0: none
+	DoneReceipt   []byte                 `protobuf:"bytes,3,opt,name=done_receipt,json=doneReceipt,proto3" json:"done_receipt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdvanceCommand) Reset() {
+	*x = AdvanceCommand{}
+	mi := &file_queue_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdvanceCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdvanceCommand) ProtoMessage() {}
+
+func (x *AdvanceCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_queue_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdvanceCommand.ProtoReflect.Descriptor instead.
+func (*AdvanceCommand) Descriptor() ([]byte, []int) {
+	return file_queue_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AdvanceCommand) GetClaim() *ClaimCommand {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
+func (x *AdvanceCommand) GetDoneId() int64 {
+	if x != nil {
+		return x.DoneId
+	}
+	return 0
+}
+
+func (x *AdvanceCommand) GetDoneReceipt() []byte {
+	if x != nil {
+		return x.DoneReceipt
+	}
+	return nil
+}
+
 // ClaimCommand gives the oldest free jobs to workers.
 type ClaimCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1058,7 +1318,7 @@ type ClaimCommand struct {
 
 func (x *ClaimCommand) Reset() {
 	*x = ClaimCommand{}
-	mi := &file_queue_proto_msgTypes[15]
+	mi := &file_queue_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1330,7 @@ func (x *ClaimCommand) String() string {
 func (*ClaimCommand) ProtoMessage() {}
 
 func (x *ClaimCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[15]
+	mi := &file_queue_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1343,7 @@ func (x *ClaimCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimCommand.ProtoReflect.Descriptor instead.
 func (*ClaimCommand) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{15}
+	return file_queue_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ClaimCommand) GetPrefix() []byte {
@@ -1120,7 +1380,7 @@ type Claimant struct {
 
 func (x *Claimant) Reset() {
 	*x = Claimant{}
-	mi := &file_queue_proto_msgTypes[16]
+	mi := &file_queue_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1392,7 @@ func (x *Claimant) String() string {
 func (*Claimant) ProtoMessage() {}
 
 func (x *Claimant) ProtoReflect() protoreflect.Message {
-	mi := &file_queue_proto_msgTypes[16]
+	mi := &file_queue_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1405,7 @@ func (x *Claimant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claimant.ProtoReflect.Descriptor instead.
 func (*Claimant) Descriptor() ([]byte, []int) {
-	return file_queue_proto_rawDescGZIP(), []int{16}
+	return file_queue_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Claimant) GetName() []byte {
@@ -1180,13 +1440,14 @@ var File_queue_proto protoreflect.FileDescriptor
 
 const file_queue_proto_rawDesc = "" +
 	"\n" +
-	"\vqueue.proto\x12\fkvorum.queue\"\x92\x01\n" +
+	"\vqueue.proto\x12\fkvorum.queue\"\xb5\x01\n" +
 	"\n" +
 	"PutRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12#\n" +
 	"\x03job\x18\x03 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12%\n" +
-	"\x04jobs\x18\x05 \x03(\v2\x11.kvorum.queue.JobR\x04jobsJ\x04\b\x04\x10\x05\"\x95\x01\n" +
+	"\x04jobs\x18\x05 \x03(\v2\x11.kvorum.queue.JobR\x04jobs\x12!\n" +
+	"\fsearch_after\x18\x06 \x01(\x03R\vsearchAfterJ\x04\b\x04\x10\x05\"\xb3\x01\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12\x1a\n" +
@@ -1194,47 +1455,59 @@ const file_queue_proto_rawDesc = "" +
 	"\n" +
 	"length_max\x18\x04 \x01(\x03R\tlengthMax\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x12\x17\n" +
-	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\"\xab\x01\n" +
+	"\akey_ttl\x18\x06 \x01(\x03R\x06keyTtl\x12\x1c\n" +
+	"\tautomatic\x18\a \x01(\bR\tautomatic\"\xd3\x01\n" +
 	"\vPutResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x123\n" +
 	"\trejection\x18\x03 \x01(\v2\x15.kvorum.queue.FailureR\trejection\x123\n" +
-	"\aresults\x18\x05 \x03(\v2\x19.kvorum.queue.PutResponseR\aresultsJ\x04\b\x04\x10\x05\"f\n" +
+	"\aresults\x18\x05 \x03(\v2\x19.kvorum.queue.PutResponseR\aresults\x12&\n" +
+	"\x04mark\x18\x06 \x01(\v2\x12.kvorum.queue.MarkR\x04markJ\x04\b\x04\x10\x05\"T\n" +
+	"\x04Mark\x12\x18\n" +
+	"\ahistory\x18\x01 \x01(\x06R\ahistory\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\"f\n" +
 	"\aFailure\x12\x1f\n" +
 	"\vhttp_status\x18\x01 \x01(\x05R\n" +
 	"httpStatus\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1a\n" +
-	"\bexceeded\x18\x04 \x01(\tR\bexceededJ\x04\b\x02\x10\x03\"\x88\x01\n" +
+	"\bexceeded\x18\x04 \x01(\tR\bexceededJ\x04\b\x02\x10\x03\"\xaa\x01\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12.\n" +
 	"\aworkers\x18\x03 \x03(\v2\x14.kvorum.queue.WorkerR\aworkers\x12\x14\n" +
-	"\x05probe\x18\x04 \x01(\bR\x05probe\".\n" +
+	"\x05probe\x18\x04 \x01(\bR\x05probe\x12 \n" +
+	"\vacknowledge\x18\x05 \x01(\tR\vacknowledge\".\n" +
 	"\x06Worker\x12\x10\n" +
 	"\x03ttl\x18\x01 \x01(\x03R\x03ttl\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x94\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xc2\x01\n" +
 	"\rClaimResponse\x12+\n" +
 	"\x06claims\x18\x01 \x03(\v2\x13.kvorum.queue.ClaimR\x06claims\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x02 \x01(\bR\n" +
 	"incomplete\x12\x1a\n" +
 	"\brecorded\x18\x03 \x01(\bR\brecorded\x12\x1a\n" +
-	"\brepeated\x18\x04 \x01(\bR\brepeated\"c\n" +
+	"\brepeated\x18\x04 \x01(\bR\brepeated\x12\x18\n" +
+	"\abacklog\x18\x05 \x01(\bR\abacklog\x12\x12\n" +
+	"\x04gone\x18\x06 \x01(\bR\x04gone\"c\n" +
 	"\x05Claim\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\fR\x03job\x12\x1a\n" +
 	"\bprevious\x18\x03 \x01(\fR\bprevious\x12\x12\n" +
-	"\x04body\x18\x04 \x01(\fR\x04body\"e\n" +
+	"\x04body\x18\x04 \x01(\fR\x04body\"\x87\x01\n" +
 	"\vTakeRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12,\n" +
 	"\x06worker\x18\x02 \x01(\v2\x14.kvorum.queue.WorkerR\x06worker\x12\x12\n" +
-	"\x04wait\x18\x03 \x01(\x03R\x04wait\"~\n" +
+	"\x04wait\x18\x03 \x01(\x03R\x04wait\x12 \n" +
+	"\vacknowledge\x18\x04 \x01(\tR\vacknowledge\"\xac\x01\n" +
 	"\fTakeResponse\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x03R\x02id\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x03R\aattempt\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x12\x16\n" +
-	"\x06waited\x18\x05 \x01(\x03R\x06waited\"\\\n" +
+	"\x06waited\x18\x05 \x01(\x03R\x06waited\x12\x18\n" +
+	"\abacklog\x18\x06 \x01(\bR\abacklog\x12\x12\n" +
+	"\x04gone\x18\a \x01(\bR\x04gone\"\\\n" +
 	"\fRenewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\fR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x18\n" +
@@ -1252,7 +1525,7 @@ const file_queue_proto_rawDesc = "" +
 	"\x0fReleaseResponse\x12\x12\n" +
 	"\x04gone\x18\x01 \x01(\bR\x04gone\x12\x12\n" +
 	"\x04dead\x18\x02 \x01(\bR\x04dead\x12#\n" +
-	"\rdelay_seconds\x18\x03 \x01(\x03R\fdelaySeconds\"\xd0\x01\n" +
+	"\rdelay_seconds\x18\x03 \x01(\x03R\fdelaySeconds\"\xeb\x01\n" +
 	"\x0eEnqueueCommand\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12#\n" +
 	"\x03job\x18\x02 \x01(\v2\x11.kvorum.queue.JobR\x03job\x12\x12\n" +
@@ -1262,7 +1535,16 @@ const file_queue_proto_rawDesc = "" +
 	"delayLease\x12\x1b\n" +
 	"\tkey_lease\x18\x06 \x01(\x03R\bkeyLease\x12\x1d\n" +
 	"\n" +
-	"only_known\x18\a \x01(\bR\tonlyKnown\"p\n" +
+	"only_known\x18\a \x01(\bR\tonlyKnown\x12\x19\n" +
+	"\bknown_id\x18\b \x01(\x03R\aknownId\"V\n" +
+	"\n" +
+	"AddCommand\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x120\n" +
+	"\x04jobs\x18\x02 \x03(\v2\x1c.kvorum.queue.EnqueueCommandR\x04jobs\"~\n" +
+	"\x0eAdvanceCommand\x120\n" +
+	"\x05claim\x18\x01 \x01(\v2\x1a.kvorum.queue.ClaimCommandR\x05claim\x12\x17\n" +
+	"\adone_id\x18\x02 \x01(\x03R\x06doneId\x12!\n" +
+	"\fdone_receipt\x18\x03 \x01(\fR\vdoneReceipt\"p\n" +
 	"\fClaimCommand\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x124\n" +
@@ -1291,51 +1573,57 @@ func file_queue_proto_rawDescGZIP() []byte {
 	return file_queue_proto_rawDescData
 }
 
-var file_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_queue_proto_goTypes = []any{
 	(*PutRequest)(nil),      // 0: kvorum.queue.PutRequest
 	(*Job)(nil),             // 1: kvorum.queue.Job
 	(*PutResponse)(nil),     // 2: kvorum.queue.PutResponse
-	(*Failure)(nil),         // 3: kvorum.queue.Failure
-	(*ClaimRequest)(nil),    // 4: kvorum.queue.ClaimRequest
-	(*Worker)(nil),          // 5: kvorum.queue.Worker
-	(*ClaimResponse)(nil),   // 6: kvorum.queue.ClaimResponse
-	(*Claim)(nil),           // 7: kvorum.queue.Claim
-	(*TakeRequest)(nil),     // 8: kvorum.queue.TakeRequest
-	(*TakeResponse)(nil),    // 9: kvorum.queue.TakeResponse
-	(*RenewRequest)(nil),    // 10: kvorum.queue.RenewRequest
-	(*RenewResponse)(nil),   // 11: kvorum.queue.RenewResponse
-	(*ReleaseRequest)(nil),  // 12: kvorum.queue.ReleaseRequest
-	(*ReleaseResponse)(nil), // 13: kvorum.queue.ReleaseResponse
-	(*EnqueueCommand)(nil),  // 14: kvorum.queue.EnqueueCommand
-	(*ClaimCommand)(nil),    // 15: kvorum.queue.ClaimCommand
-	(*Claimant)(nil),        // 16: kvorum.queue.Claimant
+	(*Mark)(nil),            // 3: kvorum.queue.Mark
+	(*Failure)(nil),         // 4: kvorum.queue.Failure
+	(*ClaimRequest)(nil),    // 5: kvorum.queue.ClaimRequest
+	(*Worker)(nil),          // 6: kvorum.queue.Worker
+	(*ClaimResponse)(nil),   // 7: kvorum.queue.ClaimResponse
+	(*Claim)(nil),           // 8: kvorum.queue.Claim
+	(*TakeRequest)(nil),     // 9: kvorum.queue.TakeRequest
+	(*TakeResponse)(nil),    // 10: kvorum.queue.TakeResponse
+	(*RenewRequest)(nil),    // 11: kvorum.queue.RenewRequest
+	(*RenewResponse)(nil),   // 12: kvorum.queue.RenewResponse
+	(*ReleaseRequest)(nil),  // 13: kvorum.queue.ReleaseRequest
+	(*ReleaseResponse)(nil), // 14: kvorum.queue.ReleaseResponse
+	(*EnqueueCommand)(nil),  // 15: kvorum.queue.EnqueueCommand
+	(*AddCommand)(nil),      // 16: kvorum.queue.AddCommand
+	(*AdvanceCommand)(nil),  // 17: kvorum.queue.AdvanceCommand
+	(*ClaimCommand)(nil),    // 18: kvorum.queue.ClaimCommand
+	(*Claimant)(nil),        // 19: kvorum.queue.Claimant
 }
 var file_queue_proto_depIdxs = []int32{
 	1,  // 0: kvorum.queue.PutRequest.job:type_name -> kvorum.queue.Job
 	1,  // 1: kvorum.queue.PutRequest.jobs:type_name -> kvorum.queue.Job
-	3,  // 2: kvorum.queue.PutResponse.rejection:type_name -> kvorum.queue.Failure
+	4,  // 2: kvorum.queue.PutResponse.rejection:type_name -> kvorum.queue.Failure
 	2,  // 3: kvorum.queue.PutResponse.results:type_name -> kvorum.queue.PutResponse
-	5,  // 4: kvorum.queue.ClaimRequest.workers:type_name -> kvorum.queue.Worker
-	7,  // 5: kvorum.queue.ClaimResponse.claims:type_name -> kvorum.queue.Claim
-	5,  // 6: kvorum.queue.TakeRequest.worker:type_name -> kvorum.queue.Worker
-	1,  // 7: kvorum.queue.EnqueueCommand.job:type_name -> kvorum.queue.Job
-	16, // 8: kvorum.queue.ClaimCommand.claimants:type_name -> kvorum.queue.Claimant
-	0,  // 9: kvorum.queue.Queues.Enqueue:input_type -> kvorum.queue.PutRequest
-	4,  // 10: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
-	8,  // 11: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
-	10, // 12: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
-	12, // 13: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
-	2,  // 14: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
-	6,  // 15: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
-	9,  // 16: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
-	11, // 17: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
-	13, // 18: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
-	14, // [14:19] is the sub-list for method output_type
-	9,  // [9:14] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	3,  // 4: kvorum.queue.PutResponse.mark:type_name -> kvorum.queue.Mark
+	6,  // 5: kvorum.queue.ClaimRequest.workers:type_name -> kvorum.queue.Worker
+	8,  // 6: kvorum.queue.ClaimResponse.claims:type_name -> kvorum.queue.Claim
+	6,  // 7: kvorum.queue.TakeRequest.worker:type_name -> kvorum.queue.Worker
+	1,  // 8: kvorum.queue.EnqueueCommand.job:type_name -> kvorum.queue.Job
+	15, // 9: kvorum.queue.AddCommand.jobs:type_name -> kvorum.queue.EnqueueCommand
+	18, // 10: kvorum.queue.AdvanceCommand.claim:type_name -> kvorum.queue.ClaimCommand
+	19, // 11: kvorum.queue.ClaimCommand.claimants:type_name -> kvorum.queue.Claimant
+	0,  // 12: kvorum.queue.Queues.Enqueue:input_type -> kvorum.queue.PutRequest
+	5,  // 13: kvorum.queue.Queues.Claim:input_type -> kvorum.queue.ClaimRequest
+	9,  // 14: kvorum.queue.Queues.Take:input_type -> kvorum.queue.TakeRequest
+	11, // 15: kvorum.queue.Queues.Renew:input_type -> kvorum.queue.RenewRequest
+	13, // 16: kvorum.queue.Queues.Release:input_type -> kvorum.queue.ReleaseRequest
+	2,  // 17: kvorum.queue.Queues.Enqueue:output_type -> kvorum.queue.PutResponse
+	7,  // 18: kvorum.queue.Queues.Claim:output_type -> kvorum.queue.ClaimResponse
+	10, // 19: kvorum.queue.Queues.Take:output_type -> kvorum.queue.TakeResponse
+	12, // 20: kvorum.queue.Queues.Renew:output_type -> kvorum.queue.RenewResponse
+	14, // 21: kvorum.queue.Queues.Release:output_type -> kvorum.queue.ReleaseResponse
+	17, // [17:22] is the sub-list for method output_type
+	12, // [12:17] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_queue_proto_init() }
@@ -1349,7 +1637,7 @@ func file_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_queue_proto_rawDesc), len(file_queue_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

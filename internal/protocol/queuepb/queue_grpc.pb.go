@@ -30,7 +30,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
+// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment alone is a plain transaction.
 //
 // The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
 // for an Enqueue whose request ID has the record of another kind of request.
@@ -112,7 +112,7 @@ func (c *queuesClient) Release(ctx context.Context, in *ReleaseRequest, opts ...
 // All implementations must embed UnimplementedQueuesServer
 // for forward compatibility.
 //
-// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
+// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment alone is a plain transaction.
 //
 // The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
 // for an Enqueue whose request ID has the record of another kind of request.

@@ -9,6 +9,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/server/api/gate"
+	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
 // queueMember implements queue.Member.
@@ -17,28 +18,36 @@ type queueMember struct {
 	writes *gate.QueueWrites
 }
 
-func (m queueMember) Enqueue(ctx context.Context, all []*queue.Submission, isBatch bool) error {
-	if isBatch {
-		return m.enqueueBatch(ctx, all)
-	}
-	s := all[0]
-	r, err := m.writes.Propose(ctx, gate.QueueCommand{
-		Kind: queueplan.EnqueueKind, Command: s.Command, Outline: queueplan.EnqueueOutline(s.Command), Request: s.Request,
-	})
-	s.Added, _ = r.(*queuepb.PutResponse)
-	s.Err = err
-	if gate.IsQueueRefusal(err) {
+func (m queueMember) Mark() *queuepb.Mark {
+	view := m.backend.View()
+	if !view.Supports(queueplan.AddKind) {
 		return nil
 	}
-	return err
+	end := state.RequestsOf(view).End
+	return &queuepb.Mark{History: end.History, Offset: end.Offset, Revision: int64(view.Revision)}
 }
 
-func (m queueMember) enqueueBatch(ctx context.Context, all []*queue.Submission) error {
+func (m queueMember) Add(ctx context.Context, c *queuepb.AddCommand, request []byte) (*queuepb.PutResponse, error) {
+	outline := queueplan.EnqueueOutline(queueplan.Keys(c.Prefix), c.Jobs...)
+	r, err := m.writes.Propose(ctx, gate.QueueCommand{Kind: queueplan.AddKind, Command: c, Outline: outline, Request: request})
+	response, _ := r.(*queuepb.PutResponse)
+	return response, err
+}
+
+func (m queueMember) Enqueue(ctx context.Context, k queueplan.Keys, all []*queue.Submission, isBatch bool) error {
 	commands, parts := make([]*queuepb.EnqueueCommand, len(all)), make([]gate.Part, len(all))
 	for i, s := range all {
-		commands[i], parts[i] = s.Command, gate.Part{Command: s.Command, Request: s.Request, Index: s.Index}
+		commands[i], parts[i] = s.Command, gate.Part{Command: s.Alone(k), Request: s.AppendIdentity(nil, k), Index: s.Index}
 	}
-	err := m.writes.ProposeAll(ctx, queueplan.EnqueueKind, queueplan.EnqueueOutline(commands...), parts)
+	var err error
+	if outline, p := queueplan.EnqueueOutline(k, commands...), &parts[0]; isBatch {
+		err = m.writes.ProposeAll(ctx, queueplan.EnqueueKind, outline, parts)
+	} else {
+		p.Response, err = m.writes.Propose(ctx, gate.QueueCommand{Kind: queueplan.EnqueueKind, Command: p.Command, Outline: outline, Request: p.Request})
+		if gate.IsQueueRefusal(err) {
+			p.Refusal, err = err, nil
+		}
+	}
 	for i, part := range parts {
 		all[i].Added, _ = part.Response.(*queuepb.PutResponse)
 		all[i].Err = part.Refusal
@@ -46,18 +55,50 @@ func (m queueMember) enqueueBatch(ctx context.Context, all []*queue.Submission) 
 	return err
 }
 
-func claimCommand(c *queuepb.ClaimCommand) gate.QueueCommand {
-	return gate.QueueCommand{Kind: queueplan.ClaimKind, Command: c, Outline: queueplan.ClaimOutline(c), Request: c.Prefix}
+func (m queueMember) MayHaveParts(ctx context.Context, count int) bool {
+	return m.writes.MayHaveParts(ctx, count)
 }
 
-func (m queueMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
-	r, err := m.writes.Propose(ctx, claimCommand(c))
+// historyStep is the number of revisions that Records reads between two checks of its context.
+const historyStep = 10_000
+
+func (m queueMember) Records(ctx context.Context, k queueplan.Keys, after int64, visit func(key string, value []byte) bool) error {
+	limited, cancel := m.gate.Limited(ctx)
+	defer cancel()
+	if err := m.backend.Barrier(limited); err != nil {
+		return err
+	}
+	view, jobs := m.backend.View(), k.Count(queueplan.Jobs)
+	if refusal := view.ReadOnly(); refusal != nil { // a standby may still receive the job
+		return refusal
+	}
+	span := state.Span{Key: []byte(jobs.Key), End: []byte(jobs.End)}
+	for last := state.Revision(after); last < view.Revision && ctx.Err() == nil; last += historyStep {
+		for e, err := range view.History(span, last+1, last+historyStep) {
+			if err != nil || (!e.Deleted && !visit(string(e.Key), state.DecodePair(e.Pair).Value)) {
+				return err
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+func (m queueMember) claimCommand(c *queuepb.AdvanceCommand) gate.QueueCommand {
+	command := gate.QueueCommand{Kind: queueplan.AdvanceKind, Command: c, Outline: queueplan.ClaimOutline(c.Claim), Request: c.Claim.Prefix}
+	if c.DoneId == 0 && !m.backend.View().Supports(command.Kind) {
+		command.Kind, command.Command = queueplan.ClaimKind, c.Claim
+	}
+	return command
+}
+
+func (m queueMember) Claim(ctx context.Context, c *queuepb.AdvanceCommand) (*queuepb.ClaimResponse, error) {
+	r, err := m.writes.Propose(ctx, m.claimCommand(c))
 	response, _ := r.(*queuepb.ClaimResponse)
 	return response, err
 }
 
 func (m queueMember) IsRepetition(ctx context.Context, c *queuepb.ClaimCommand) bool {
-	return m.writes.IsRepetition(ctx, claimCommand(c))
+	return m.writes.IsRepetition(ctx, m.claimCommand(&queuepb.AdvanceCommand{Claim: c}))
 }
 
 func (m queueMember) LeaseEpoch() queue.LeaseEpoch {

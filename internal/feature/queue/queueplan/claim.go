@@ -1,6 +1,7 @@
 package queueplan
 
 import (
+	"bytes"
 	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -27,36 +28,40 @@ func (r Receipt) String() string {
 	return string(strconv.AppendInt(append(text, '-'), r.Random, 10))
 }
 
-// ClaimPlan gives the oldest free jobs to the first workers of a command, and buries the jobs before them that have no attempt left.
+// ClaimPlan is the result that a claim has if all its steps are executed.
 type ClaimPlan struct {
-	Txn      *pb.TxnRequest // has a nested transaction for each job, which fails if that job has changed (Q2)
-	Receipts []Receipt      // of the first workers
+	// Of the first workers.
+	Receipts []Receipt
+	Claims   []*queuepb.Claim
+
+	// Backlog says that the plan leaves free jobs.
+	Backlog bool
 
 	// Incomplete says that some workers get no job, although another plan may find one after this has been executed.
 	Incomplete bool
-
-	claims []*queuepb.Claim // by nested transaction; nil for a burial
 }
 
-// Claim plans a command.
-func Claim(f *Finder, c *queuepb.ClaimCommand) (*ClaimPlan, error) {
+// Claim gives the oldest free jobs to the first workers of a command, and buries the jobs before them that have no attempt left. It
+// writes a step for each job, which fails if that job has changed (Q2).
+func Claim(f *Finder, w Writer, c *queuepb.ClaimCommand) (p ClaimPlan, _ error) {
 	free, err := f.Find(len(c.Claimants))
 	if err != nil {
-		return nil, err
+		return p, err
 	}
-	k, p := f.Keys, &ClaimPlan{Txn: new(pb.TxnRequest)}
+	k, steps := f.Keys, int64(0)
 	for _, pair := range free[:min(len(free), stepsMax)] {
 		if len(p.Receipts) == len(c.Claimants) {
 			break
 		}
 		previous, err := pair.Value()
 		if err != nil {
-			return nil, err
+			return p, err
 		}
 		id, record := k.IDOf(Jobs, pair.Key), ParseRecord(previous)
-		f.Cursor = max(f.Cursor, id+1)
+		f.Cursor, steps = max(f.Cursor, id+1), steps+1
+		w.Step([]byte(pair.Key), pair.Modified)
 		if record.Attempts >= record.AttemptsMax {
-			p.add(pair, nil, k.Bury(id, record.WithError("the claim expired")))
+			k.Bury(w, id, record.WithError("the claim expired"))
 			continue
 		}
 		claimant := c.Claimants[len(p.Receipts)]
@@ -64,56 +69,59 @@ func Claim(f *Finder, c *queuepb.ClaimCommand) (*ClaimPlan, error) {
 		record.worker, record.taken = escape(string(claimant.GetName())), FormatTime(c.Time)
 		receipt := Receipt{id, claimant.GetSeconds(), claimant.GetRandom()}
 		claim := &queuepb.Claim{Receipt: receipt.String(), Job: record.Encode(), Previous: previous}
-		p.Receipts = append(p.Receipts, receipt)
-		p.add(pair, claim, k.claim(id, claim, claimant.GetLease()))
+		p.Receipts, p.Claims = append(p.Receipts, receipt), append(p.Claims, claim)
+		k.claim(w, id, claim, claimant.GetLease())
 	}
-	p.Incomplete = len(p.Receipts) < len(c.Claimants) && len(p.claims) > 0 && f.Free > int64(len(p.claims))
+	p.Backlog = steps > 0 && f.Free > steps
+	p.Incomplete = p.Backlog && len(p.Receipts) < len(c.Claimants)
 	return p, nil
-}
-
-func (p *ClaimPlan) add(job Pair, claim *queuepb.Claim, ops []*pb.RequestOp) {
-	step := &pb.RequestOp_RequestTxn{RequestTxn: ifUnchanged([]byte(job.Key), job.Modified, ops...)}
-	p.Txn.Success, p.claims = append(p.Txn.Success, &pb.RequestOp{Request: step}), append(p.claims, claim)
-}
-
-// Claims returns the claims of the first workers, given the response to Txn. A claim is nil if another host was faster.
-func (p *ClaimPlan) Claims(response *pb.TxnResponse) (claims []*queuepb.Claim) {
-	for i, claim := range p.claims {
-		switch step := response.Responses[i].GetResponseTxn(); {
-		case claim == nil:
-		case !step.Succeeded:
-			claims = append(claims, nil)
-		default:
-			for _, body := range step.Responses[0].GetResponseRange().GetKvs() {
-				claim.Body = body.Value
-			}
-			claims = append(claims, claim)
-		}
-	}
-	return claims
 }
 
 // ClaimOutline returns a transaction that needs about as much space, and the same permissions, as any plan of a command.
 func ClaimOutline(c *queuepb.ClaimCommand) *pb.TxnRequest {
-	k := Keys(c.Prefix)
-	outline := k.outline()
+	var t Txn
+	k, now := Keys(c.Prefix), FormatTime(c.Time)
 	for i, claimant := range c.Claimants {
-		record := Record{enqueued: FormatTime(c.Time), taken: FormatTime(c.Time), worker: string(claimant.Name)}
+		record := Record{enqueued: now, taken: now, worker: string(claimant.Name)}
 		claim := &queuepb.Claim{Receipt: Receipt{IDEnd, claimant.Seconds, claimant.Random}.String(), Job: record.Encode()}
-		outline.Success = append(outline.Success, k.claim(IDEnd-int64(i), claim, claimant.Lease)...)
+		k.claim(&t, IDEnd-int64(i), claim, claimant.Lease)
 	}
-	return outline
+	return t.outline(k)
 }
 
-func (k Keys) claim(id int64, claim *queuepb.Claim, lease int64) []*pb.RequestOp {
-	body := &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: k.bytesOf(Body, id)}}
-	return []*pb.RequestOp{{Request: body}, put(k.bytesOf(Jobs, id), claim.Job, 0), put(k.bytesOf(Claims, id), []byte(claim.Receipt), lease)}
+func (k Keys) claim(w Writer, id int64, claim *queuepb.Claim, lease int64) {
+	w.Deliver(k.bytesOf(Body, id), claim)
+	w.Put(k.bytesOf(Jobs, id), claim.Job, 0)
+	w.Put(k.bytesOf(Claims, id), []byte(claim.Receipt), lease)
 }
 
-// Bury returns the operations that make a job dead.
-func (k Keys) Bury(id int64, r Record) []*pb.RequestOp {
-	job := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: k.bytesOf(Jobs, id)}}
-	return []*pb.RequestOp{{Request: job}, put(k.bytesOf(Dead, id), r.Encode(), 0)}
+// Bury makes a job dead.
+func (k Keys) Bury(w Writer, id int64, r Record) {
+	w.Delete(k.bytesOf(Jobs, id))
+	w.Put(k.bytesOf(Dead, id), r.Encode(), 0)
+}
+
+// Remove deletes a job that is done, and its claim.
+func (k Keys) Remove(w Writer, id int64) {
+	for _, folder := range [...]string{Claims, Jobs, Body} {
+		w.Delete(k.bytesOf(folder, id))
+	}
+}
+
+// Acknowledge writes a step that removes a job, unless the claim with a receipt has ended (Q3).
+func Acknowledge(read Reader, w Writer, k Keys, id int64, receipt []byte) (gone bool, _ error) {
+	key := k.Of(Claims, id)
+	found, err := read(Get(key))
+	if err != nil {
+		return false, err
+	}
+	value, modified, err := found[0].Value()
+	if err != nil || modified == 0 || !bytes.Equal(value, receipt) {
+		return true, err
+	}
+	w.Step([]byte(key), modified)
+	k.Remove(w, id)
+	return false, nil
 }
 
 // Recall returns the claim with a receipt. The result is empty if that claim has ended.

@@ -1,9 +1,9 @@
-// Package queueplan has the keys of a queue, and the pure functions that plan the transactions which add and claim its jobs. The
-// state machine runs them when it applies a command. If the store is etcd, a proxy runs them instead, and the conditions of
-// the transactions detect its races with other hosts.
+// Package queueplan has the keys of a queue, and the pure functions that plan the writes which add and claim its jobs. They read
+// through a Reader, and write through a Writer. The state machine runs them when it applies a command. If the store is etcd, a proxy
+// runs them instead, and the conditions of its transactions detect races with other hosts.
 //
-// All members must compute the same transaction, so the results of this package are part of the state format. They never change,
-// and do not depend on the version of Go or of a library. internal/server/storage/state/testdata/scripts/queue pins them.
+// All members must compute the same writes, so the results of this package are part of the state format. They never change, and do
+// not depend on the version of Go or of a library. The scripts queue and queue-12 in internal/server/storage/state/testdata pin them.
 //
 // A queue is these keys below its prefix, where ID counts its jobs:
 //
@@ -28,21 +28,17 @@ package queueplan
 import (
 	"strconv"
 	"strings"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 // The values of state.Kind for the commands of queues.
 const (
 	EnqueueKind = 28 // queuepb.EnqueueCommand
 	ClaimKind   = 29 // queuepb.ClaimCommand
-)
 
-// Executed is the transaction that the state machine has planned for a command, and its response.
-type Executed struct {
-	Request  *pb.TxnRequest
-	Response *pb.TxnResponse
-}
+	// From format 12, these replace them.
+	AddKind     = 30 // queuepb.AddCommand
+	AdvanceKind = 31 // queuepb.AdvanceCommand
+)
 
 // The folders of a queue.
 const (
@@ -163,39 +159,4 @@ func (r Result) Value() (_ []byte, modified int64, _ error) {
 	}
 	value, err := r.Pairs[0].Value()
 	return value, r.Pairs[0].Modified, err
-}
-
-// put returns an operation. Every member plans every job, so the parts of a message share one allocation, here and below.
-func put(key, value []byte, lease int64) *pb.RequestOp {
-	m := new(struct {
-		op      pb.RequestOp
-		kind    pb.RequestOp_RequestPut
-		request pb.PutRequest
-	})
-	m.request.Key, m.request.Value, m.request.Lease = key, value, lease
-	m.op.Request, m.kind.RequestPut = &m.kind, &m.request
-	return &m.op
-}
-
-// ifUnchanged returns a transaction that executes ops unless a key has changed since a revision.
-func ifUnchanged(key []byte, modified int64, ops ...*pb.RequestOp) *pb.TxnRequest {
-	m := new(struct {
-		txn        pb.TxnRequest
-		conditions [1]*pb.Compare
-		unchanged  pb.Compare
-		revision   pb.Compare_ModRevision
-	})
-	m.unchanged.Key, m.unchanged.Target, m.unchanged.TargetUnion, m.revision.ModRevision = key, pb.Compare_MOD, &m.revision, modified
-	m.txn.Compare, m.txn.Success = append(m.conditions[:0], &m.unchanged), ops
-	return &m.txn
-}
-
-// outline returns a transaction that only reads the queue; see asOutline.
-func (k Keys) outline() *pb.TxnRequest { return asOutline(ifUnchanged([]byte(k.Last()), 0)) }
-
-// asOutline makes the condition of ifUnchanged always hold, since a quota counts only the branch that would run.
-func asOutline(txn *pb.TxnRequest) *pb.TxnRequest {
-	condition := txn.Compare[0]
-	condition.Result, condition.TargetUnion = pb.Compare_GREATER, &pb.Compare_ModRevision{ModRevision: -1}
-	return txn
 }

@@ -1,10 +1,13 @@
 package queueplan
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 )
 
 // AttemptsFallback is the number of attempts of a stored job whose record names none. It is part of the state format.
@@ -22,6 +25,9 @@ type Record struct {
 
 	// These are the contents of JSON strings, with their escapes.
 	enqueued, worker, taken, failure string
+
+	// automatic is the AutomaticID. Only the first version of a record has it, so ParseRecord ignores it.
+	automatic string
 }
 
 // ParseRecord decodes a value. A damaged one does not block the queue: the fields from the damage on get their defaults.
@@ -84,12 +90,26 @@ func (r Record) Encode() []byte {
 	b = strconv.AppendInt(append(b, `","size":`...), r.Size, 10)
 	b = strconv.AppendInt(append(b, `,"attempts":`...), r.Attempts, 10)
 	b = strconv.AppendInt(append(b, `,"max_attempts":`...), r.AttemptsMax, 10)
-	for _, field := range [...]struct{ head, text string }{{`,"worker":"`, r.worker}, {`,"taken":"`, r.taken}, {`,"error":"`, r.failure}} {
+	for _, field := range [...]struct{ head, text string }{
+		{`,"worker":"`, r.worker}, {`,"taken":"`, r.taken}, {`,"error":"`, r.failure}, {automaticHead, r.automatic},
+	} {
 		if field.text != "" {
 			b = append(append(append(b, field.head...), field.text...), '"')
 		}
 	}
 	return append(b, '}')
+}
+
+// automaticHead begins the last field of a record. Its quotes cannot occur within a string.
+const automaticHead = `,"automatic_id":"`
+
+// AutomaticID returns the text that identifies a job with queuepb.Job.Automatic in its record.
+func AutomaticID(job *queuepb.Job) string { return escape(string(job.Key)) }
+
+// AutomaticIDIn returns the AutomaticID in a stored record, or "".
+func AutomaticIDIn(value []byte) string {
+	_, rest, _ := bytes.Cut(value, []byte(automaticHead))
+	return string(bytes.TrimSuffix(rest, []byte(`"}`)))
 }
 
 // FormatTime returns a time in milliseconds since 1970 as the keys of a queue store it.

@@ -264,7 +264,7 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 	}
 	check := (*state.View).CheckQuota
 	_, byWorker := rpc.Header(ctx, extension.ReserveHeader)
-	byWorker = byWorker || w.command.Kind == queueplan.ClaimKind
+	byWorker = byWorker || w.command.Kind == queueplan.ClaimKind || w.command.Kind == queueplan.AdvanceKind
 	if byWorker {
 		check = (*state.View).CheckQuotaWithReserve
 	}

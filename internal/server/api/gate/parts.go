@@ -9,10 +9,12 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
+	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
-// A Part is one of several queue commands that share a Raft entry.
+// A Part is one of several queue commands that share a Raft entry. Format 11 has one for each job of a batch.
 type Part struct {
 	Command proto.Message
 	Request []byte // see QueueCommand.Request
@@ -60,6 +62,25 @@ func (qs *QueueWrites) ProposeAll(ctx context.Context, kind state.Kind, outline 
 		parts[i].Response, parts[i].Refusal = qs.end(ctx, &p.Write, outline, &p.outcome, errorOf(kind, &p.outcome))
 	}
 	return nil
+}
+
+// MayHaveParts returns false if the cluster has no record for any of the first parts of the call's request ID.
+func (qs *QueueWrites) MayHaveParts(ctx context.Context, count int) bool {
+	id, _ := rpc.Header(ctx, requestid.Header)
+	if id == "" {
+		return false
+	}
+	ws, c := qs.gate.Writes, state.Command{Kind: state.Txn, Request: new(pb.TxnRequest)}
+	if ws.auth.permit(ctx, &c) != nil {
+		return true // the user, and so its records, are unknown
+	}
+	records := state.RequestsOf(ws.backend.View())
+	for i := range count {
+		if c.Identify(requestid.OfPart(id, i), nil, requestid.Position{}); records.Has(c.ID) {
+			return true
+		}
+	}
+	return false
 }
 
 // sendParts proposes the parts of a write that was admitted, and sets their outcomes.

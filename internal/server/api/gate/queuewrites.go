@@ -13,12 +13,12 @@ import (
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
-// A QueueCommand is a command from which the state computes a transaction, with package queueplan.
+// A QueueCommand is a command whose writes the state computes, with package queueplan.
 type QueueCommand struct {
 	Kind    state.Kind
 	Command proto.Message
 
-	// Outline passes the checks in place of that transaction, which is not known before the command is applied.
+	// Outline passes the checks in place of those writes, which are not known before the command is applied.
 	Outline *pb.TxnRequest
 
 	// Request is equal for the attempts of one request; see Writes.ProposeOnce.
@@ -57,7 +57,7 @@ func (qs *QueueWrites) Propose(ctx context.Context, c QueueCommand) (proto.Messa
 // IsQueueRefusal reports whether an error is a refusal of package queueplan.
 func IsQueueRefusal(err error) bool {
 	refusal := fault.Of(err)
-	return refusal == queueplan.ErrFull || refusal == queueplan.ErrUnknown || refusal == queueplan.ErrLeaseGone
+	return refusal == queueplan.ErrFull || refusal == queueplan.ErrUnknown || refusal == queueplan.ErrLeaseGone || refusal == queueplan.ErrRetired
 }
 
 func (qs *QueueWrites) begin() {
@@ -67,19 +67,20 @@ func (qs *QueueWrites) begin() {
 
 // end records a command as a call, and returns the results of Propose.
 func (qs *QueueWrites) end(ctx context.Context, w *Write, outline *pb.TxnRequest, out *state.Outcome, err error) (proto.Message, error) {
-	call := Messages{Request: outline, RequestBytes: w.size, User: w.User()}
 	refusal, isResult := fault.Of(err), IsQueueRefusal(err)
-	switch {
-	case isResult: // the caller handles it, so it must not count as a failed call
-		call.Request, err = new(pb.TxnRequest), nil
-	case out.Planned != nil:
-		call.Request, call.Response = out.Planned.Request, out.Planned.Response
-	case err == nil: // a repetition, which has written nothing
-		call.Request = new(pb.TxnRequest)
+	if isResult { // the caller handles it, so it must not count as a failed call
+		err = nil
 	}
+	hasFailed := err != nil
 	clients := qs.gate.Clients
 	cost := usage.Call{Meter: clients.Meter(clients.Of(ctx), KeyOf(outline)), Received: w.size, Writes: len(out.Events) > 0}
-	err = qs.txn.End(ctx, w.began, err, cost, func() Messages { return call })
+	err = qs.txn.End(ctx, w.began, err, cost, func() Messages {
+		shown := outline
+		if !hasFailed {
+			shown = out.Planned.Txn()
+		}
+		return Messages{Request: shown, RequestBytes: w.size, User: w.User()}
+	})
 	if isResult {
 		return nil, refusal
 	}

@@ -77,12 +77,13 @@ type batch struct {
 	principal Principal
 	access    Access
 
-	recording bool   // the current command has an ID
+	recording bool   // the current command has an ID; its apply function clears this to leave no record
 	facts     []byte // see recordFact
 
 	commands     int // number of commands in all entries
 	putResponses []putResponse
 	txns         *wire.TxnDecoder // nil before the first transaction
+	queue        *queueKeys       // nil before the first command of a queue
 }
 
 func (m *Machine) begin() *batch { return m.beginWith(m.View().core.table.Batch()) }

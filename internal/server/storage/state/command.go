@@ -56,6 +56,8 @@ const (
 	// This package exports no further names, so later kinds have their numbers in an internal one.
 	enqueueKind Kind = queueplan.EnqueueKind
 	claimKind   Kind = queueplan.ClaimKind
+	addKind     Kind = queueplan.AddKind
+	advanceKind Kind = queueplan.AdvanceKind
 )
 
 // Trace is the kind of a command that is never applied: it is refused in every format, and
@@ -149,7 +151,7 @@ func IsTxn(encoded []byte) bool {
 	if hasID(encoded) {
 		encoded = encoded[requestIDBytes:]
 	}
-	return len(encoded) > 0 && (Kind(encoded[0]) == Txn || Kind(encoded[0]) == enqueueKind || Kind(encoded[0]) == claimKind)
+	return len(encoded) > 0 && (Kind(encoded[0]) == Txn || (Kind(encoded[0]) >= enqueueKind && Kind(encoded[0]) <= advanceKind))
 }
 
 // hasID reports whether b begins with an ID and a kind that may have one. Otherwise kindID is an unknown kind.

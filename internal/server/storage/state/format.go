@@ -56,13 +56,16 @@ const (
 	// queueFormat adds the commands of queues, and so makes package queueplan part of the format.
 	queueFormat = 11
 
+	// addFormat replaces those commands: one adds all jobs of a request, and one may acknowledge a job before it claims another.
+	addFormat = 12
+
 	// ServingFormat is the oldest format in which a member serves clients. Every version that may run beside this one
 	// supports it, so a leader raises older data to it without asking the members. Only code that applies entries has
 	// to know the earlier formats.
 	ServingFormat = queueFormat
 
 	// Format is the newest format that this version supports.
-	Format = 11
+	Format = 12
 )
 
 // Supports reports whether a kind of command exists in the format in force.

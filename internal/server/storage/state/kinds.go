@@ -96,6 +96,14 @@ var kinds = [256]rule{
 		format: queueFormat, access: byRequest, apply: decoded((*batch).claim),
 		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "Txn",
 	},
+	addKind: {
+		format: addFormat, access: byRequest, apply: decoded((*batch).addJobs),
+		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "Txn",
+	},
+	advanceKind: {
+		format: addFormat, access: byRequest, apply: decoded((*batch).advance),
+		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "Txn",
+	},
 
 	// Leases.
 	LeaseGrant: {

@@ -1,22 +1,28 @@
 package state
 
 import (
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
-	"github.com/kvorum/kvorum/internal/server/storage/state/internal/mvcc"
 )
 
-// The commands of queues contain no transaction, but what package queueplan needs to compute one from the current keys. That
-// transaction is then applied like a client's; see docs/decisions/0033-queues.md.
+// The commands of queues contain no writes, but what package queueplan needs to compute them from the current keys; see
+// docs/decisions/0033-queues.md. The facts of addKind and advanceKind begin like those of the kinds that they replace.
 
 // queueFanOut is the queueplan.Finder.FanOut of commands. Counts need no round trip here, so a small one does the least work.
 const queueFanOut = 4
 
+// enqueue is retired with format 11. Otherwise a late attempt could add the job of a batch again, since an addKind leaves no record
+// under the ID of that job.
 func (b *batch) enqueue(c *queuepb.EnqueueCommand) (Outcome, error) {
-	txn, results, err := queueplan.Enqueue(queueReader(b.keys.View(), b.access), queueplan.Keys(c.Prefix), c)
+	if b.next.Format >= addFormat {
+		return refuse(queueplan.ErrRetired), nil
+	}
+	if c.KnownId = 0; c.Job != nil {
+		c.Job.Automatic = false
+	}
+	q := b.openQueue(c.Prefix)
+	results, err := queueplan.Enqueue(q.read, q, q.Keys, c)
 	if err != nil {
 		return refused(err)
 	}
@@ -26,28 +32,94 @@ func (b *batch) enqueue(c *queuepb.EnqueueCommand) (Outcome, error) {
 	}
 
 	b.recordFact(added.ID)
-	o, err := b.planned(txn)
+	b.recordAsTxn(q.plan, 0)
 
-	if o.Planned != nil {
-		o.Response = &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate}
-	}
-	return o, err
+	return b.execute(q, &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate})
 }
 
 func (r *replay) enqueue(*queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
 	return &queuepb.PutResponse{Id: r.fact(), Duplicate: true}, nil
 }
 
-func (b *batch) claim(c *queuepb.ClaimCommand) (Outcome, error) {
-	if len(c.Claimants) > queueplan.ClaimantsMax {
-		return refuse(fault.Malformed), nil
-	}
-	finder := queueplan.Finder{Read: queueReader(b.keys.View(), b.access), Keys: queueplan.Keys(c.Prefix), FanOut: queueFanOut}
-	p, err := queueplan.Claim(&finder, c)
+// addJobs records the ID of each job, or 0 if it was refused. If it refuses a job and adds none, it leaves no record, so that the same
+// request may succeed later.
+func (b *batch) addJobs(c *queuepb.AddCommand) (Outcome, error) {
+	q := b.openQueue(c.Prefix)
+	results, err := queueplan.Enqueue(q.read, q, q.Keys, c.Jobs...)
 	if err != nil {
 		return refused(err)
 	}
 
+	for _, added := range results {
+		b.recordFact(added.ID)
+		if added.Refusal != nil && len(q.plan) == 0 {
+			b.recording = false
+		}
+	}
+
+	if !b.needsOutcomes {
+		return b.execute(q, nil)
+	}
+	return b.execute(q, responseOf(results))
+}
+
+func (r *replay) addJobs(c *queuepb.AddCommand) (*queuepb.PutResponse, error) {
+	results := make([]queueplan.Added, len(c.Jobs))
+	for i := range results {
+		id := r.fact()
+		results[i] = queueplan.Added{ID: id, Duplicate: id != 0}
+	}
+	return responseOf(results), nil
+}
+
+// responseOf gives a refused job the ID 0.
+func responseOf(results []queueplan.Added) *queuepb.PutResponse {
+	response, all := &queuepb.PutResponse{Results: make([]*queuepb.PutResponse, len(results))}, make([]queuepb.PutResponse, len(results))
+	for i, added := range results {
+		all[i].Id, all[i].Duplicate, response.Results[i] = added.ID, added.Duplicate, &all[i]
+	}
+	return response
+}
+
+func (b *batch) claim(c *queuepb.ClaimCommand) (Outcome, error) {
+	q := b.openQueue(c.Prefix)
+	p, err := b.planClaim(q, c, 0)
+	if err != nil {
+		return refused(err)
+	}
+
+	b.recordAsTxn(q.plan, q.steps)
+
+	return b.execute(q, &queuepb.ClaimResponse{Claims: p.Claims, Incomplete: p.Incomplete, Recorded: b.recording})
+}
+
+func (b *batch) advance(c *queuepb.AdvanceCommand) (_ Outcome, err error) {
+	if c.Claim == nil || c.DoneId < 0 || c.DoneId >= queueplan.IDEnd {
+		return refuse(fault.Malformed), nil
+	}
+	q, gone := b.openQueue(c.Claim.Prefix), false
+	if c.DoneId != 0 {
+		if gone, err = queueplan.Acknowledge(q.read, q, q.Keys, c.DoneId, c.DoneReceipt); err != nil {
+			return refused(err)
+		}
+	}
+	claims := q.Count(queueplan.Claims) // the oldest free job usually follows the last of them
+	p, err := b.planClaim(q, c.Claim, q.IDOf(queueplan.Claims, q.keys.Last(claims.Key, claims.End))+1)
+	if err != nil {
+		return refused(err)
+	}
+
+	b.recordFlag(gone)
+
+	return b.execute(q, &queuepb.ClaimResponse{Claims: p.Claims, Incomplete: p.Incomplete, Recorded: b.recording, Backlog: p.Backlog, Gone: gone})
+}
+
+// planClaim plans a claim with a queueplan.Finder.Cursor, and records its receipts.
+func (b *batch) planClaim(q *queueKeys, c *queuepb.ClaimCommand, cursor int64) (queueplan.ClaimPlan, error) {
+	if len(c.Claimants) > queueplan.ClaimantsMax {
+		return queueplan.ClaimPlan{}, fault.Malformed
+	}
+	p, err := queueplan.Claim(&queueplan.Finder{Read: q.read, Keys: q.Keys, FanOut: queueFanOut, Cursor: cursor}, q, c)
 	b.recordFlag(p.Incomplete)
 	b.recordFact(int64(len(p.Receipts)))
 	for _, receipt := range p.Receipts {
@@ -55,20 +127,16 @@ func (b *batch) claim(c *queuepb.ClaimCommand) (Outcome, error) {
 		b.recordFact(receipt.Seconds)
 		b.recordFact(receipt.Random)
 	}
-	o, err := b.planned(p.Txn)
-
-	if o.Planned != nil {
-		o.Response = &queuepb.ClaimResponse{Claims: p.Claims(o.Planned.Response), Incomplete: p.Incomplete, Recorded: b.recording}
-	}
-	return o, err
+	return p, err
 }
 
 // claim reads the current keys instead of their history, since a claim that has ended must not be delivered.
 func (r *replay) claim(c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
+	q := new(queueKeys).open(c.GetPrefix(), r.keys, r.access)
 	response := &queuepb.ClaimResponse{Incomplete: r.fact() != 0, Recorded: true, Repeated: true}
 	for range min(r.fact(), queueplan.ClaimantsMax) {
 		receipt := queueplan.Receipt{ID: int64(uint64(r.fact()) % queueplan.IDEnd), Seconds: r.fact(), Random: r.fact()}
-		claim, err := queueplan.Recall(queueReader(r.keys, r.access), queueplan.Keys(c.Prefix), receipt)
+		claim, err := queueplan.Recall(q.read, q.Keys, receipt)
 		if err != nil {
 			return nil, err
 		}
@@ -77,65 +145,23 @@ func (r *replay) claim(c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) 
 	return response, nil
 }
 
-// planned applies a transaction, which may be nil. The outcome has Planned if it needs a response.
-func (b *batch) planned(txn *pb.TxnRequest) (Outcome, error) {
-	if txn == nil {
-		txn = new(pb.TxnRequest)
+func (r *replay) advance(c *queuepb.AdvanceCommand) (*queuepb.ClaimResponse, error) {
+	response, err := r.claim(c.Claim)
+	if err == nil {
+		response.Gone = c.DoneId != 0 && r.fact() != 0
 	}
-	o, err := b.txn(txn)
-	if o.Refusal == fault.LeaseNotFound { // that refusal would be recorded, and the host could not try another lease
-		o.Refusal = queueplan.ErrLeaseGone
-	}
-	if response, ok := o.Response.(*pb.TxnResponse); ok {
-		o.Planned = &queueplan.Executed{Request: txn, Response: response}
-	}
-	return o, err
+	return response, err
 }
 
-// queueReader returns a reader of the keys with the permissions of a principal.
-func queueReader(keys mvcc.View, access Access) queueplan.Reader {
-	k := &queueKeys{keys: keys, access: access}
-	k.key, k.end = k.space[0][:0], k.space[1][:0]
-	return k.read
-}
-
-// queueKeys is the keys as a planner sees them.
-type queueKeys struct {
-	keys     mvcc.View
-	access   Access
-	key, end []byte      // buffers for the current range
-	space    [2][80]byte // their first memory, which suffices for most queues
-}
-
-func (k *queueKeys) read(ranges ...queueplan.Range) ([]queueplan.Result, error) {
-	results := make([]queueplan.Result, len(ranges))
-	for i, q := range ranges {
-		if q.Key == q.End {
-			continue
-		}
-		k.key, k.end = append(k.key[:0], q.Key...), append(k.end[:0], q.End...)
-		if err := k.access.Read(k.key, k.end); err != nil {
-			return nil, err
-		}
-		result := &results[i]
-		add := func(key string, mod Revision) {
-			if result.Pairs == nil {
-				result.Pairs = make([]queueplan.Pair, 0, q.Limit)
-			}
-			result.Pairs = append(result.Pairs, queueplan.Pair{Key: key, Modified: int64(mod), Source: k})
-		}
-		if q.End != "" {
-			result.Count = int64(k.keys.First(q.Key, q.End, int(q.Limit), add))
-		} else if p := k.keys.Get(k.key); p.Exists() {
-			result.Count = 1
-			add(q.Key, p.Mod)
+// recordAsTxn ends a record of format 11, which has the facts of a transaction: that it and its nested ones have succeeded, and that
+// each deletion has found one key. Nothing reads them, but the checksum covers them.
+func (b *batch) recordAsTxn(p Plan, nested int) {
+	for range 1 + nested {
+		b.recordFlag(true)
+	}
+	for _, op := range p {
+		if op.action == deletes {
+			b.recordFact(1)
 		}
 	}
-	return results, nil
-}
-
-// ValueOf implements queueplan.Source.
-func (k *queueKeys) ValueOf(key string) ([]byte, error) {
-	k.key = append(k.key[:0], key...)
-	return k.keys.Get(k.key).Value()
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
+	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/server/storage/state"
 )
 
@@ -75,5 +76,40 @@ func TestQueue_PlansOfALongQueueNeverChange(t *testing.T) {
 	}
 	if dead := m.View().KeyCount(state.Span{Key: []byte("q/dead/"), End: []byte("q/dead0")}); events.Sum64() != want || dead == 0 {
 		t.Errorf("the events have the hash %#x, want %#x; %d jobs are dead", events.Sum64(), want, dead)
+	}
+}
+
+// The checksum covers the records of requests too, which no script shows. It is part of format 11, so never update it.
+func TestQueue_RecordsOfFormat11NeverChange(t *testing.T) {
+	const want uint64 = 0x1
+	m := newTestMachineWithFormat(t, 11, false)
+	defer m.Close()
+	prefix := []byte("q/")
+	enqueue := func(job *queuepb.Job) state.Command {
+		return state.Command{Kind: queueplan.EnqueueKind, Request: &queuepb.EnqueueCommand{Prefix: prefix, Job: job, Time: 1, KeyLease: 1}}
+	}
+	claim := func(leases ...int64) state.Command {
+		c := &queuepb.ClaimCommand{Prefix: prefix, Time: 2}
+		for _, lease := range leases {
+			c.Claimants = append(c.Claimants, &queuepb.Claimant{Seconds: 30, Random: 7, Lease: lease})
+		}
+		return state.Command{Kind: queueplan.ClaimKind, Request: c}
+	}
+	for i, c := range []state.Command{
+		{Kind: state.LeaseGrant, Request: &pb.LeaseGrantRequest{ID: 1, TTL: 60}},
+		{Kind: state.LeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}},
+		claim(), claim(1),
+		enqueue(&queuepb.Job{Attempts: 1, LengthMax: 9, Key: []byte("k")}), enqueue(&queuepb.Job{Attempts: 1, LengthMax: 9, Key: []byte("k")}),
+		enqueue(&queuepb.Job{Attempts: 1, LengthMax: 1}),
+		enqueue(&queuepb.Job{Attempts: 2, LengthMax: 9}), enqueue(&queuepb.Job{Attempts: 2, LengthMax: 9}),
+		claim(2, 3), claim(2, 2),
+		{Kind: state.LeaseRevoke, Request: &pb.LeaseRevokeRequest{ID: 2}},
+		claim(1, 1, 1),
+	} {
+		c.Identify(fmt.Sprint(i), prefix, requestid.Position{})
+		m.apply(t, c)
+	}
+	if got := m.View().Checksum; got != want {
+		t.Errorf("the checksum is %#x, want %#x", got, want)
 	}
 }

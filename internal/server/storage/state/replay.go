@@ -39,6 +39,8 @@ var replays = [256]func(r *replay, request []byte) (proto.Message, error){
 	Txn:         replayed((*replay).txn),
 	enqueueKind: replayed((*replay).enqueue),
 	claimKind:   replayed((*replay).claim),
+	addKind:     replayed((*replay).addJobs),
+	advanceKind: replayed((*replay).advance),
 	LeaseGrant: func(r *replay, _ []byte) (proto.Message, error) {
 		return &pb.LeaseGrantResponse{Header: header(r.after), ID: r.fact(), TTL: r.fact()}, nil
 	},

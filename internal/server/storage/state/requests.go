@@ -31,9 +31,21 @@ func (c *Command) Identify(id string, request []byte, since requestid.Position) 
 	scoped := protowire.AppendString(make([]byte, 0, 128), c.Principal.User)
 	sum := sha256.Sum256(append(scoped, id...))
 	var digest xxhash.Digest // its seed is not stored, so a record alone does not help to guess a value
-	digest.ResetWithSeed(binary.BigEndian.Uint64(sum[8:]) + uint64(c.Kind))
+	digest.ResetWithSeed(binary.BigEndian.Uint64(sum[8:]) + uint64(c.Kind.original()))
 	_, _ = digest.Write(request) // never fails
 	c.ID = RequestID{key: max(1, binary.BigEndian.Uint64(sum[:])), digest: digest.Sum64(), Since: since}
+}
+
+// original returns the kind that k has replaced, or else k. The attempts of one request may have either kind, so both have the same
+// digests, and each reads the facts of the other.
+func (k Kind) original() Kind {
+	switch k {
+	case addKind:
+		return enqueueKind
+	case advanceKind:
+		return claimKind
+	}
+	return k
 }
 
 func (id RequestID) append(dst []byte) []byte {
@@ -107,13 +119,14 @@ func (b *batch) applyOnce(c *Command) (Outcome, error) {
 	before := b.keys.Revision()
 	b.recording, b.facts = true, b.facts[:0]
 	o, err := kinds[c.Kind].apply(b, c.Encoded)
+	leavesRecord := b.recording
 	b.recording = false
 
 	result := resultUnchanged
 	switch refusal := slices.Index(requestid.Refusals, o.Refusal); {
 	case refusal >= 0:
 		result = resultRefused + refusal
-	case o.Refusal != nil || err != nil:
+	case o.Refusal != nil || err != nil || !leavesRecord:
 		return o, err
 	case b.keys.Revision() > before:
 		result = resultChanged

@@ -23,7 +23,6 @@ package state
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/storage/state/internal/lease"
 	"github.com/kvorum/kvorum/internal/server/storage/state/internal/member"
@@ -105,7 +104,7 @@ type Outcome struct {
 	Events   []Event       // in order; the command may have used several revisions
 	Leases   []LeaseChange // in the order in which they were changed
 
-	Planned *queueplan.Executed // set with the Response to a command of a queue, unless that is a repetition
+	Planned Plan // set with the Response to a command of a queue, unless that is a repetition
 
 	// Results of a TreeRequest.
 	Change       *TreeChange // nil if refused or not needed

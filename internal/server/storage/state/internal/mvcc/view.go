@@ -93,6 +93,18 @@ func (v View) First(from, to string, limit int, visit func(key string, mod Revis
 	return count
 }
 
+// Last returns the last key in [from, to), or "". The view must not be a result of At.
+func (v View) Last(from, to string) (key string) {
+	must(v.Revision >= v.exactSince, "Last reads the revision of its root")
+	if end := rank(v.root, to); end > rank(v.root, from) {
+		spanKeys{view: v, at: v.Revision, root: v.root, first: end - 1, n: 1}.eachRanked(func(r *record, _ *version) bool {
+			key = r.key()
+			return false
+		})
+	}
+	return key
+}
+
 // Each yields the keys in a span and their pairs, in order. The keys are copies.
 func (v View) Each(span Span) iter.Seq2[[]byte, Pair] {
 	return func(yield func([]byte, Pair) bool) {
