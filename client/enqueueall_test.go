@@ -70,7 +70,7 @@ func TestEnqueueAll_RefusesOnlyWhatWasSurelyNotAdded(t *testing.T) {
 	}
 }
 
-// awaitRequestIDs returns once a client sends its jobs by gRPC.
+// awaitRequestIDs returns once a client sends its jobs in batches.
 func awaitRequestIDs(t *testing.T, c *client.Client) {
-	wait.For(t, "a position", func() bool { return cluster.Of(c.Etcd()).PrefersGRPC(t.Context()) })
+	wait.For(t, "a position", func() bool { return cluster.Of(c.Etcd()).HonorsRequestIDs(t.Context()) })
 }

@@ -28,13 +28,12 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	_ "github.com/kvorum/kvorum/internal/protocol/lockpb"
-	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 	"github.com/kvorum/kvorum/internal/proxy/merge"
 	"github.com/kvorum/kvorum/internal/proxy/namespace"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
 
-// services are forwarded, except for the two streams that package merge serves, and the takes of queues.
+// services are forwarded, except for the two streams that package merge serves. Queues have rules of their own; see serveQueues.
 var services = []protoreflect.FullName{
 	"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "etcdserverpb.Cluster",
 	"etcdserverpb.Auth", "etcdserverpb.Maintenance", "v3lockpb.Lock", "v3electionpb.Election", "kvorum.heartbeat.Turns",
@@ -48,7 +47,7 @@ type forwarder struct {
 	namespace  namespace.Prefix
 	watches    *merge.Watches
 	keepAlives *merge.KeepAlives
-	queues     queue.Service
+	queues     queue.ProxyService
 	metrics    *metrics
 	tracer     *tracing.Tracer // nil: off
 }
@@ -112,6 +111,10 @@ func (f *forwarder) registerMethod(desc *grpc.ServiceDesc, handlers map[string]r
 		}))
 	default:
 		count := f.metrics.count(desc.ServiceName, name, "unary")
+		forward := f.forward
+		if desc.ServiceName == "kvorum.queue.Queues" {
+			forward = f.serveQueues
+		}
 		handlers[m.path] = func(ctx context.Context, in, out []byte, mayBlock bool) ([]byte, rpc.Next, error) {
 			if !mayBlock {
 				return out, rpc.Block, nil
@@ -122,7 +125,7 @@ func (f *forwarder) registerMethod(desc *grpc.ServiceDesc, handlers map[string]r
 			if m.path == pb.Auth_RoleGet_FullMethodName {
 				permission.ConfirmWhole(ctx)
 			}
-			out, err := f.forward(ctx, m, in, out)
+			out, err := forward(ctx, m, in, out)
 			err = refusal(err)
 			count(err)
 			tracing.EndCall(ctx, err)
@@ -183,11 +186,8 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 
 // forward calls a member and appends the response to out.
 func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]byte, error) {
-	switch m.path {
-	case pb.KV_Range_FullMethodName:
+	if m.path == pb.KV_Range_FullMethodName {
 		return f.forwardRange(ctx, in, out)
-	case queuepb.Queues_Take_FullMethodName:
-		return f.take(ctx, in, out)
 	}
 	ctx = f.up.outgoing(ctx)
 	if m.rewrite {
@@ -213,19 +213,6 @@ func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]b
 	}
 	f.observeRevision(response)
 	return append(out, response...), nil
-}
-
-// take lets a worker wait at this proxy, so that idle workers occupy no calls to members.
-func (f *forwarder) take(ctx context.Context, in, out []byte) ([]byte, error) {
-	var r queuepb.TakeRequest
-	if err := proto.Unmarshal(in, &r); err != nil {
-		return nil, status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
-	}
-	response, err := f.queues.Take(ctx, &r)
-	if err != nil {
-		return nil, err
-	}
-	return proto.MarshalOptions{}.MarshalAppend(out, response)
 }
 
 // checkRevoke refuses to revoke a lease that has keys outside the namespace,

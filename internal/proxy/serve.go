@@ -81,7 +81,9 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners, 
 	})
 	forwarder := &forwarder{
 		up: calls, namespace: ns, watches: watches, keepAlives: keepAlives, metrics: newMetrics(registry, up), tracer: tracer,
-		queues: queue.Service{Module: coordination.Queues, Identify: router.Identifier(inside), Header: rpc.Header},
+		queues: queue.ProxyService{Service: queue.Service{
+			Module: coordination.Queues, Identify: router.Identifier(inside), Header: rpc.Header, UrgentFailed: func(error) {},
+		}},
 	}
 	if err := forwarder.register(server); err != nil {
 		return err

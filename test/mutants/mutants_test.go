@@ -234,8 +234,6 @@ var coreMutants = []mutant{
 		edits: []string{
 			`id := rand.Text()`,
 			`id := ""`,
-			`position.History != 0 {`,
-			`position.History != 0 && false {`,
 		},
 		and: &mutant{
 			file:  "internal/connect/failover/rules.go",

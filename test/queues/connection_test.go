@@ -13,41 +13,35 @@ import (
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
-// These tests concern the one gRPC connection that the queues of a client share with its other calls.
+// These tests concern the gRPC connection that the queues of a client share with its other calls.
 
 func TestWorker_IdleLoopsLeaveStreamsForOtherCalls(t *testing.T) {
-	for name, test := range map[string]struct {
-		flag        string
-		concurrency int
-	}{
-		"with a limit of streams": {"--max-concurrent-streams=100", 110},
-		"without the HTTP API":    {"--console=off", 70},
-	} {
-		t.Run(name, func(t *testing.T) {
-			cluster.Virtual(t, cluster.Options{Flags: []string{test.flag}}, func(t *testing.T, c *cluster.Cluster) {
-				p := c.User().Client()
-				var running sync.WaitGroup
-				running.Add(test.concurrency)
-				defer cluster.KeepRunning(t, "the worker", func(ctx context.Context) error {
-					return p.Work(ctx, "mail", func(ctx context.Context, _ client.Job) error {
-						running.Done()
-						<-ctx.Done()
-						return nil
-					}, &client.WorkOptions{Concurrency: test.concurrency})
-				})()
-				time.Sleep(time.Second)
+	cluster.Virtual(t, cluster.Options{Flags: []string{"--max-concurrent-streams=100", "--console=off"}}, func(t *testing.T, c *cluster.Cluster) {
+		if took := timeToOccupy(t, c.User().Client(), 200, func() { time.Sleep(time.Second) }); took > 400*time.Millisecond {
+			t.Errorf("the jobs have taken %v to start", took)
+		}
+	})
+}
 
-				began := time.Now()
-				for range test.concurrency {
-					cluster.Must(t, cluster.ErrorOf(p.Enqueue(cluster.Within(t), "mail", nil, nil)))
-				}
-				running.Wait()
-				if took := time.Since(began); took > 400*time.Millisecond {
-					t.Errorf("the jobs have taken %v to start", took)
-				}
-			})
-		})
+// timeToOccupy lets the loops of a worker wait, and returns how long the same client then needs to give each a job.
+func timeToOccupy(t *testing.T, p *client.Client, concurrency int, awaitIdle func()) time.Duration {
+	var running sync.WaitGroup
+	running.Add(concurrency)
+	defer cluster.KeepRunning(t, "the worker", func(ctx context.Context) error {
+		return p.Work(ctx, "mail", func(ctx context.Context, _ client.Job) error {
+			running.Done()
+			<-ctx.Done()
+			return nil
+		}, &client.WorkOptions{Concurrency: concurrency})
+	})()
+	awaitIdle()
+
+	began := time.Now()
+	for range concurrency {
+		cluster.Must(t, cluster.ErrorOf(p.Enqueue(cluster.Within(t), "mail", nil, nil)))
 	}
+	running.Wait()
+	return time.Since(began)
 }
 
 // smallMemory is a cluster whose writes take long enough for a burst to use up the memory of a connection.

@@ -2,23 +2,18 @@ package queues
 
 import (
 	"context"
+	"fmt"
+	"sync"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
-
 	"github.com/kvorum/kvorum/client"
-	"github.com/kvorum/kvorum/internal/protocol/queuepb"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
-// A job needs three transactions: its enqueue, its claim and its acknowledgment. Each other member may add one empty claim, however many
-// proxies have an idle worker.
-func TestQueue_IdleProxiesDoNotMultiplyTheCostOfAJob(t *testing.T) {
-	const members, proxies, jobs = 3, 12, 20
+// costOfAJob returns the calls that a job causes at the members, and its transactions, while each proxy has an idle worker.
+func costOfAJob(t *testing.T, members, proxies int) (calls, transactions float64) {
+	const jobs = 20
 	cluster.Virtual(t, cluster.Options{Members: members}, func(t *testing.T, c *cluster.Cluster) {
 		handled := make(chan struct{}, jobs)
 		for range proxies {
@@ -29,8 +24,11 @@ func TestQueue_IdleProxiesDoNotMultiplyTheCostOfAJob(t *testing.T) {
 		}
 		producer := c.User().Client()
 		time.Sleep(time.Second)
-		transactions := func() float64 { return c.Total("etcd_mvcc_txn_total") / members }
-		before := transactions()
+		measure := func(sign float64) {
+			calls += sign * (c.Total("grpc_server_started_total") - c.Total(`grpc_server_started_total{grpc_method="Check"`)) / jobs
+			transactions += sign * c.Total("etcd_mvcc_txn_total") / float64(members) / jobs
+		}
+		measure(-1)
 		for i := range jobs {
 			must(t, errorOf(producer.Enqueue(within(t), "mail", nil, nil)))
 			time.Sleep(200 * time.Millisecond)
@@ -38,29 +36,72 @@ func TestQueue_IdleProxiesDoNotMultiplyTheCostOfAJob(t *testing.T) {
 				t.Fatalf("%d of %d jobs were handled", len(handled), i+1)
 			}
 		}
-		each := (transactions() - before) / jobs
-		t.Logf("a job costs %.1f transactions", each)
-		if each < 3 || each > 3+members-1 {
-			t.Errorf("want from 3 to %d", 3+members-1)
+		measure(+1)
+		t.Logf("with %d proxies, a job costs %.1f calls and %.1f transactions", proxies, calls, transactions)
+	})
+	return calls, transactions
+}
+
+// A job needs three transactions: its enqueue, its claim and its acknowledgment. Each other member may add one empty claim, however many
+// proxies have an idle worker.
+func TestQueue_IdleProxiesDoNotMultiplyTheCostOfAJob(t *testing.T) {
+	const members, few, many = 3, 2, 20
+	base, _ := costOfAJob(t, members, few)
+	calls, transactions := costOfAJob(t, members, many)
+	if each := (calls - base) / (many - few); base < 3 || each > 1 {
+		t.Errorf("an idle proxy adds %.1f calls to the %.1f of a job", each, base)
+	}
+	if transactions < 2.99 || transactions > 3.01+members-1 {
+		t.Errorf("want from 3 to %d transactions", 3+members-1)
+	}
+}
+
+func TestProxy_WaitingWorkersLeaveStreamsForOtherCalls(t *testing.T) {
+	const workers = 150
+	cluster.Virtual(t, cluster.Options{Proxy: true, Flags: []string{"--max-concurrent-streams=100"}}, func(t *testing.T, c *cluster.Cluster) {
+		u, began := c.Proxy.User(), time.Now()
+		var waiting sync.WaitGroup
+		for range workers {
+			waiting.Go(func() { u.Want("POST queues/mail/take?wait=1m", "", 200, "job") })
+		}
+		time.Sleep(time.Second)
+		u.Want("POST queues/mail/take?wait=2s", "", 204, "")
+		for range workers {
+			u.Want("POST queues/mail", "job", 201, "")
+		}
+		waiting.Wait()
+		if took := time.Since(began); took < 3*time.Second || took > 5*time.Second {
+			t.Errorf("the jobs were taken after %v", took)
 		}
 	})
 }
 
-// The first attempt of a take may have claimed the last job through another proxy.
-func TestQueue_RepeatedTentativeClaimReceivesItsJob(t *testing.T) {
-	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
-		c.User().Run("enqueue mail job")
-		member := queuepb.NewQueuesClient(c.User().Etcd().ActiveConnection())
-		claim := func(id string) (*queuepb.ClaimResponse, error) {
-			ctx := metadata.AppendToOutgoingContext(within(t), "kvorum-tentative", "1", requestid.Header, id)
-			return member.Claim(ctx, &queuepb.ClaimRequest{Queue: "mail", Workers: []*queuepb.Worker{{Ttl: int64(time.Minute)}}})
+func TestProxy_TakeOutlastsItsMember(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{Members: 3, Proxy: true}, func(t *testing.T, c *cluster.Cluster) {
+		u, began := c.Proxy.User(), time.Now()
+		var waiting sync.WaitGroup
+		waiting.Go(func() {
+			u.Want("POST queues/empty/take?wait=25s", "", 204, "")
+			if took := time.Since(began); took < 25*time.Second || took > 27*time.Second {
+				t.Errorf("a wait of 25 s has taken %v", took)
+			}
+		})
+		waiting.Go(func() {
+			r := u.With("Idempotency-Key", "take").Want("POST queues/mail/take?wait=25s&ttl=4", "", 200, "job")
+			var waited int64
+			_, _ = fmt.Sscan(r.Header.Get("Kvorum-Waited-Ms"), &waited)
+			if age := time.Since(began) - time.Duration(waited)*time.Millisecond; age < 0 || age > time.Second {
+				t.Errorf("the claim seems to be %v old", age)
+			}
+			if result := r.Header.Get("Kvorum-Idempotency"); result != "executed" {
+				t.Errorf("the take was %q", result)
+			}
+		})
+		for _, m := range c.Members {
+			time.Sleep(3 * time.Second)
+			m.Restart()
 		}
-		must(t, errorOf(claim("first")))
-		if r, err := claim("first"); len(r.GetClaims()) != 1 || !r.Repeated {
-			t.Errorf("the repetition returns %v: %v", r, err)
-		}
-		if r, err := claim("other"); status.Code(err) != codes.NotFound {
-			t.Errorf("another take returns %v: %v", r, err)
-		}
+		u.Want("POST queues/mail", "job", 201, "")
+		waiting.Wait()
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -51,8 +50,7 @@ type Conn struct {
 	dialer *resolve.Dialer
 	login  *kvstore.Login // nil without a user
 
-	lackedService atomic.Pointer[time.Time] // see PrefersGRPC
-	longPolls     atomic.Int64              // see AdmitLongPoll
+	longPolls longPolls
 
 	running sync.WaitGroup // goroutines that end when Client is closed
 }
@@ -78,6 +76,7 @@ func Of(c *clientv3.Client) *Conn { return c.Ctx().Value(connKey{}).(*Conn) }
 // Open returns a Conn without waiting for a member. The caller must call Close.
 func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c := &Conn{Timeout: DefaultTimeout}
+	c.longPolls.config, c.longPolls.lanes = cfg, []*lane{{conn: c}}
 	isCommand := false
 	for _, option := range cfg.DialOptions {
 		switch o := option.(type) {
@@ -139,6 +138,7 @@ func (c *Conn) Close() {
 	c.API.Close()
 	c.pool.Close()
 	c.Client.Close()
+	c.longPolls.close()
 	c.running.Wait()
 }
 

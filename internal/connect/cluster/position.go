@@ -2,11 +2,14 @@ package cluster
 
 import (
 	"context"
-
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"time"
 )
 
-// Position returns a recent position for a write over HTTP. Its history ID is 0 if the cluster has reported none in time.
-func (c *Conn) Position(ctx context.Context) requestid.Position {
-	return c.pool.PositionWithin(ctx, positionTimeout)
+// positionTimeout limits the wait for a position.
+const positionTimeout = 250 * time.Millisecond
+
+// HonorsRequestIDs reports whether the cluster is known to execute a write once for each request ID, which etcd does not. Only then does
+// the pool move a write away from a silent endpoint.
+func (c *Conn) HonorsRequestIDs(ctx context.Context) bool {
+	return c.pool.PositionWithin(ctx, positionTimeout).History != 0
 }

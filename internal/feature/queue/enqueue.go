@@ -239,7 +239,7 @@ func CheckPut(job *queuepb.Job) error {
 	if CheckJob(job) == nil {
 		return nil
 	}
-	_, err := ParsePut(FormatPut(job))
+	_, err := ParsePut(formatPut(job))
 	return cmp.Or(err, route.TooLarge(JobBytesMax))
 }
 

@@ -39,13 +39,15 @@ type Module struct {
 // queue is what a host remembers of a queue. Dropping it is harmless, even while it is in use.
 type queue struct {
 	queueplan.Keys
-	name   string
-	module *Module
+	namespace, name string
+	module          *Module
 
 	producerLeases, workerLeases *leases
 
 	waiting waitingRoom
 	race    race
+
+	forwarded chan struct{} // has an element for each take of this proxy that waits at a member
 }
 
 // Caller is the identity with which a request uses the store.
@@ -110,7 +112,7 @@ func (m *Module) queueIn(namespace, name string) *queue {
 		if len(m.mu.queues) >= cachedQueuesMax {
 			clear(m.mu.queues)
 		}
-		q = &queue{Keys: prefix, name: name, module: m}
+		q = &queue{Keys: prefix, namespace: namespace, name: name, module: m, forwarded: make(chan struct{}, forwardedTakesMax)}
 		q.producerLeases, q.workerLeases = newLeases(q, keyspace.ProducerLease), newLeases(q, keyspace.WorkerLease)
 		q.waiting.line.life, q.race.enqueues.life, q.race.claims.life = m.life, m.life, m.life
 		q.waiting.line.round, q.waiting.line.idle = q.reserveRound, q.waiting.stopWatching

@@ -5,7 +5,8 @@
 //
 //  1. Module.Put (enqueue.go) sends it to a member's Service.Enqueue. There, add builds a command, and the state machine applies it
 //     with queueplan.Enqueue.
-//  2. Module.Take (take.go) keeps a worker in awaitReservation (wait.go) until the counts show a free job.
+//  2. Module.Take (take.go) keeps a worker in awaitReservation (wait.go) until the counts show a free job. A proxy forwards the take
+//     to a member for that (proxy.go).
 //  3. claim (take.go) calls a member's Service.Claim. There, assign builds a command, and the state machine applies it with
 //     queueplan.Claim.
 //  4. renew, Acknowledge and release (claim.go) are plain transactions.

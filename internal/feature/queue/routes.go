@@ -259,8 +259,8 @@ func ParsePut(parameters url.Values) (*queuepb.Job, error) {
 	return &queuepb.Job{Delay: int64(delay), Attempts: attempts, LengthMax: length, Key: []byte(key), KeyTtl: int64(keyTTL)}, nil
 }
 
-// FormatPut is the inverse of ParsePut, for a job with a key.
-func FormatPut(job *queuepb.Job) url.Values {
+// formatPut is the inverse of ParsePut, for a job with a key.
+func formatPut(job *queuepb.Job) url.Values {
 	return url.Values{
 		"delay": {time.Duration(job.Delay).String()}, "attempts": {strconv.FormatInt(job.Attempts, 10)},
 		"max_length": {strconv.FormatInt(job.LengthMax, 10)}, "id": {string(job.Key)}, "id_ttl": {time.Duration(job.KeyTtl).String()},

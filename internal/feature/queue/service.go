@@ -46,7 +46,7 @@ type LeaseEpoch struct{ Term, Interruptions uint64 }
 // RunAt gives the module its member, before it runs or serves a request.
 func (m *Module) RunAt(member Member) { m.member = member }
 
-// Service is the gRPC service of a Module. A proxy serves only Take, and forwards the other methods.
+// Service is the gRPC service of a Module. A proxy has a ProxyService instead.
 type Service struct {
 	queuepb.UnimplementedQueuesServer
 	Module *Module
@@ -140,16 +140,8 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 		return nil, err
 	}
 	member := s.Module.member
-	isRepetition := func() bool { return member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)}) }
 	if r.Probe {
-		return &queuepb.ClaimResponse{Repeated: isRepetition()}, nil
-	}
-	if s.header(ctx, extension.TentativeHeader) != "" {
-		isAdmitted, end := q.admitTentative(ctx, c)
-		defer end()
-		if !isAdmitted && !isRepetition() { // an earlier attempt may have claimed the last job
-			return nil, errNoFreeJob
-		}
+		return &queuepb.ClaimResponse{Repeated: member.IsRepetition(ctx, &queuepb.ClaimCommand{Prefix: []byte(q.Keys)})}, nil
 	}
 	propose := func(ctx context.Context, _ Caller, command *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
 		return member.Claim(ctx, command)
@@ -162,22 +154,27 @@ func (s Service) Claim(ctx context.Context, r *queuepb.ClaimRequest) (*queuepb.C
 // Take implements queuepb.QueuesServer.
 func (s Service) Take(ctx context.Context, r *queuepb.TakeRequest) (*queuepb.TakeResponse, error) {
 	began, worker := time.Now(), cmp.Or(r.Worker, new(queuepb.Worker))
-	_, c, err := s.open(ctx, nil, r.Queue, checkKnown(r), checkWorkers(worker), checkRange("wait", time.Duration(r.Wait), 0, waitMax))
+	q, c, err := s.open(ctx, r.Namespace, r.Queue, checkKnown(r), checkWorkers(worker), checkRange("wait", time.Duration(r.Wait), 0, waitMax))
 	if err != nil {
 		return nil, err
 	}
-	t := Take{TTL: time.Duration(worker.Ttl), Wait: time.Duration(r.Wait), Worker: worker.Name, ID: s.header(ctx, requestid.Header)}
-	t.IsRepetition = t.ID != "" && s.header(ctx, extension.RepetitionHeader) != ""
-	if deadline, ok := ctx.Deadline(); ok { // a call that has moved here has less time left
-		t.Wait = min(t.Wait, deadline.Sub(began)*3/4)
-	}
-	claim, err := s.Module.Take(ctx, c, r.Queue, t)
+	claim, err := q.take(ctx, c, s.takeOf(ctx, r))
 	if claim == nil {
 		return new(queuepb.TakeResponse), kvstore.StatusOf(err).Err()
 	}
+	reportResult(ctx, claim.result)
 	return &queuepb.TakeResponse{
 		Receipt: claim.Receipt.String(), Id: claim.ID, Attempt: int64(claim.Attempts), Body: claim.Body, Waited: int64(claim.Began.Sub(began)),
 	}, nil
+}
+
+func (s Service) takeOf(ctx context.Context, r *queuepb.TakeRequest) Take {
+	t := Take{TTL: time.Duration(r.Worker.GetTtl()), Wait: time.Duration(r.Wait), Worker: r.Worker.GetName(), ID: s.header(ctx, requestid.Header)}
+	t.IsRepetition = t.ID != "" && s.header(ctx, extension.RepetitionHeader) != ""
+	if deadline, ok := ctx.Deadline(); ok { // a call that has moved here has less time left
+		t.Wait = min(t.Wait, time.Until(deadline)*3/4)
+	}
+	return t
 }
 
 // Renew implements queuepb.QueuesServer.

@@ -27,6 +27,10 @@ type Take struct {
 	IsRepetition bool   // an earlier attempt with that ID may have claimed a job
 }
 
+func (t Take) worker() *queuepb.Worker {
+	return &queuepb.Worker{Ttl: int64(cmp.Or(t.TTL, TTLDefault)), Name: t.Worker}
+}
+
 // Claim is a job that a worker has taken.
 type Claim struct {
 	ID       int64
@@ -40,6 +44,17 @@ type Claim struct {
 
 // Take claims the oldest free job. It returns nil if there is none within the time to wait. The waiting workers of a host are served in
 // the order of their arrival.
+func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
+	q := m.queue(name)
+	if m.member == nil {
+		if claim, err := q.takeAtMember(ctx, c, t); !LacksService(err) {
+			return claim, err
+		}
+	}
+	return q.take(ctx, c, t)
+}
+
+// take is Take with a wait in the room of this host.
 //
 // A take may need several commands, because another host may be faster, or a command may find only jobs to bury. A request ID can
 // belong to only one command. So the commands get the IDs ID#0, ID#1 and so on, and the first one that claims a job ends the take. A
@@ -47,8 +62,8 @@ type Claim struct {
 // response was lost. Its first new command claims nothing, but ends an earlier attempt that is still waiting, which finds that record at
 // its next claim. The sequence must have no gap, so a step that the service rejects as unknown, which leaves no record, does not use
 // up its ID.
-func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
-	q, arrived, step := m.queue(name), time.Now(), 0
+func (q *queue) take(ctx context.Context, c Caller, t Take) (*Claim, error) {
+	arrived, step := time.Now(), 0
 	for catchesUp := t.IsRepetition; catchesUp; {
 		claim, r, err := q.claim(ctx, c, stepID(t.ID, step))
 		if claim != nil || failover.Transient(err) {
@@ -60,7 +75,7 @@ func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Clai
 		}
 	}
 
-	worker := &queuepb.Worker{Ttl: int64(cmp.Or(t.TTL, TTLDefault)), Name: t.Worker}
+	worker := t.worker()
 	for waits := true; ctx.Err() == nil; {
 		reservation, endReservation := context.WithCancel(ctx)
 		if waits {
@@ -135,7 +150,8 @@ func (q *queue) claim(caller context.Context, c Caller, id RequestID, workers ..
 	ctx, cancel := q.module.writeContext()
 	defer cancel()
 	began := time.Now()
-	r, err := q.sendClaim(ctx, c, id, workers)
+	request := &queuepb.ClaimRequest{Namespace: []byte(q.namespace), Queue: q.name, Workers: workers}
+	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(id.attach(ctx), request)
 	if LacksService(err) && len(workers) > 0 {
 		r, err = q.assign(ctx, c, workers, q.race.claims.do)
 	}

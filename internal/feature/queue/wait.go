@@ -29,10 +29,7 @@ type waitingRoom struct {
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
 
-type waiter struct {
-	arrived, deadline time.Time
-	isTentative       bool // it is a proxy's claim, which waits only while other workers have reserved the free jobs
-}
+type waiter struct{ arrived, deadline time.Time }
 
 // The result of a waitCall is whether the worker has a reservation.
 type waitCall = call[waiter, bool]
@@ -79,7 +76,7 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 			room.reserved.Add(1)
 			context.AfterFunc(r.ctx, room.endReservation)
 			r.finish(true)
-		case isLate, r.request.isTentative && free == 0:
+		case isLate:
 			r.finish(false)
 		default:
 			rest = append(rest, r)

@@ -90,9 +90,6 @@ const (
 	// state are equal.
 	ReproducibleHeader = "kvorum-reproducible"
 
-	// TentativeHeader (proxy to member) marks a Claim that the member may reject if the queue has no job left.
-	TentativeHeader = "kvorum-tentative"
-
 	// ClipHeader (client to server) asks RoleGet to narrow the permissions that extend beyond a proxy's namespace, instead of
 	// omitting them.
 	ClipHeader = "kvorum-clip-permissions"

@@ -565,6 +565,7 @@ type TakeRequest struct {
 	Queue         string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	Worker        *Worker                `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
 	Wait          int64                  `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	Namespace     []byte                 `protobuf:"bytes,15,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -618,6 +619,13 @@ func (x *TakeRequest) GetWait() int64 {
 		return x.Wait
 	}
 	return 0
+}
+
+func (x *TakeRequest) GetNamespace() []byte {
+	if x != nil {
+		return x.Namespace
+	}
+	return nil
 }
 
 // TakeResponse is empty if no job is free.
@@ -1224,11 +1232,12 @@ const file_queue_proto_rawDesc = "" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\fR\x03job\x12\x1a\n" +
 	"\bprevious\x18\x03 \x01(\fR\bprevious\x12\x12\n" +
-	"\x04body\x18\x04 \x01(\fR\x04body\"e\n" +
+	"\x04body\x18\x04 \x01(\fR\x04body\"\x83\x01\n" +
 	"\vTakeRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12,\n" +
 	"\x06worker\x18\x02 \x01(\v2\x14.kvorum.queue.WorkerR\x06worker\x12\x12\n" +
-	"\x04wait\x18\x03 \x01(\x03R\x04wait\"~\n" +
+	"\x04wait\x18\x03 \x01(\x03R\x04wait\x12\x1c\n" +
+	"\tnamespace\x18\x0f \x01(\fR\tnamespace\"~\n" +
 	"\fTakeResponse\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x03R\x02id\x12\x18\n" +

@@ -42,7 +42,7 @@ type QueuesClient interface {
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
 	// it needs no space, and only finds the record of that ID.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
-	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
+	// Take waits for a free job at a member, and claims it. It honors a request ID.
 	Take(ctx context.Context, in *TakeRequest, opts ...grpc.CallOption) (*TakeResponse, error)
 	// Renew extends a claim by the TTL in its receipt.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
@@ -124,7 +124,7 @@ type QueuesServer interface {
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
 	// it needs no space, and only finds the record of that ID.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
-	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
+	// Take waits for a free job at a member, and claims it. It honors a request ID.
 	Take(context.Context, *TakeRequest) (*TakeResponse, error)
 	// Renew extends a claim by the TTL in its receipt.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)

@@ -82,7 +82,7 @@ func Touches(request proto.Message) bool {
 		*pb.LeaseTimeToLiveRequest, *pb.SnapshotRequest,
 		*pb.AuthRoleGrantPermissionRequest, *pb.AuthRoleRevokePermissionRequest, *pb.AuthRoleGetRequest,
 		*lockpb.LockRequest, *lockpb.UnlockRequest, *heartbeatpb.Request,
-		*queuepb.PutRequest, *queuepb.ClaimRequest, *queuepb.RenewRequest, *queuepb.ReleaseRequest,
+		*queuepb.PutRequest, *queuepb.ClaimRequest, *queuepb.TakeRequest, *queuepb.RenewRequest, *queuepb.ReleaseRequest,
 		*electionpb.CampaignRequest, *electionpb.ProclaimRequest, *electionpb.LeaderRequest, *electionpb.ResignRequest:
 		return true
 	}
@@ -120,6 +120,8 @@ func (p Prefix) Request(m proto.Message) error {
 	case *queuepb.PutRequest:
 		r.Namespace = p.in(r.Namespace)
 	case *queuepb.ClaimRequest:
+		r.Namespace = p.in(r.Namespace)
+	case *queuepb.TakeRequest:
 		r.Namespace = p.in(r.Namespace)
 	case *queuepb.RenewRequest:
 		r.Namespace = p.in(r.Namespace)

@@ -1,6 +1,6 @@
 // Package queues implements the commands enqueue, work and queues.
 //
-// The first two use the HTTP API, where a server combines the requests of all its workers. The last reads and
+// The first two use the gRPC service of queues, where a server combines the requests of all its workers. The last reads and
 // changes the keys itself.
 package queues
 

@@ -65,7 +65,7 @@ func enqueueBatch(
 	var results []queue.Outcome // remains nil if the jobs must be sent one at a time
 	id := queue.RequestID{Text: requestid.New()}
 	mayBeAdded, err := repeat(limited, func() (err error) {
-		if conn.PrefersGRPC(limited) {
+		if conn.HonorsRequestIDs(limited) {
 			results, err = queue.EnqueueBatch(limited, conn.Store, name, jobs, id)
 		}
 		if queue.NeedsSingles(err) {

@@ -3,17 +3,12 @@ package worker
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"net/http"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/feature/queue"
-	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
@@ -43,30 +38,20 @@ func setKey(job *queuepb.Job, key []byte, limit time.Duration) {
 func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (o Outcome) {
 	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
 	defer cancel()
-	id := rand.Text()           // the route has to recognize a repetition, which members do not report for an ID from requestid.New
+	id := rand.Text()           // a proxy has to recognize a repetition, which members do not report for an ID from requestid.New
 	timeout := conn.Timeout / 2 // leaves time for a second attempt
-	byGRPC := func() (err error) {
-		o.Added, err = queue.Enqueue(ctx, conn.Store, name, job, queue.RequestID{Text: id})
-		return err
-	}
-	byHTTP := func() (err error) {
-		header := http.Header{}
-		header.Set(requestid.Header, id)
-		if position := conn.Position(ctx); position.History != 0 {
-			header.Set(extension.PositionHeader, position.String())
+	mayBeAdded, err := repeat(ctx, func() (err error) {
+		attempt := ctx
+		if !conn.HonorsRequestIDs(ctx) {
+			var cancel context.CancelFunc
+			attempt, cancel = context.WithTimeout(ctx, timeout)
+			defer cancel()
 		}
-		o.Added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
-			Method: http.MethodPost, Path: "queues/" + name, Query: queue.FormatPut(job), Body: job.Body,
-			Idempotent: true, Header: header, Timeout: timeout,
-		})
-		return err
-	}
-	mayBeAdded, err := repeat(ctx, func() error {
-		err := send(ctx, conn, byGRPC, byHTTP)
-		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time
+		o.Added, err = queue.Enqueue(attempt, conn.Store, name, job, queue.RequestID{Text: id})
+		if attempt.Err() != nil { // the proxy makes several calls, which a slow cluster may never finish in that time
 			timeout = min(2*timeout, 2*conn.Timeout)
 		}
-		return err
+		return asRejection(err)
 	})
 	o.Err, o.Uncertain = err, err != nil && mayBeAdded
 	return o

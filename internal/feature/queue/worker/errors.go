@@ -2,7 +2,9 @@ package worker
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -13,8 +15,15 @@ import (
 	"github.com/kvorum/kvorum/internal/feature/queue"
 )
 
-// asRejection turns the rejection of a gRPC call into the error that its route would have caused. Texts, exit codes and the predicates
-// below are then the same for both protocols. It returns other errors unchanged.
+// needsGRPC is the remedy for an endpoint that does not serve the calls of queues.
+const needsGRPC = "queues need gRPC: connect to a member or a proxy of this version, directly or through a load balancer that forwards gRPC; " +
+	"for etcd, run \"kvorum proxy\" in front of it"
+
+// signsOfHTTP are parts of gRPC's errors for a server that speaks only HTTP.
+var signsOfHTTP = []string{"HTTP/1.1 header", "missing selected ALPN property", "no application protocol"}
+
+// asRejection turns the rejection of a gRPC call into the error that its route would have caused, which decides the text and the exit code
+// of a command. It adds the remedy if the endpoint lacks the service, and returns other errors unchanged.
 func asRejection(err error) error {
 	if err == nil {
 		return nil
@@ -22,6 +31,12 @@ func asRejection(err error) error {
 	s := kvstore.StatusOf(err)
 	if strings.HasPrefix(s.Message(), "grpc: too much request data is pending") { // a route reports that as transient
 		return &apiclient.Error{Response: apiclient.Response{Status: http.StatusServiceUnavailable}, Message: s.Message(), Code: codes.Unavailable}
+	}
+	if queue.LacksService(err) {
+		return &apiclient.Error{Response: apiclient.Response{Status: http.StatusNotFound}, Message: s.Message() + "; " + needsGRPC, Code: s.Code()}
+	}
+	if slices.ContainsFunc(signsOfHTTP, func(sign string) bool { return strings.Contains(s.Message(), sign) }) {
+		return fmt.Errorf("%w; %s", err, needsGRPC)
 	}
 	if !strings.HasPrefix(s.Message(), "kvorum: ") && !strings.HasPrefix(s.Message(), "etcdserver: ") {
 		return err
@@ -47,9 +62,6 @@ func isRefusal(err error) bool { return queue.IsRefusal(statusOf(err)) }
 
 // isGone reports whether the claim of a request has ended.
 func isGone(err error) bool { return statusOf(err) == http.StatusGone }
-
-// lacksRoute reports whether a server has its HTTP API disabled.
-func lacksRoute(err error) bool { return statusOf(err) == http.StatusNotFound }
 
 // isInterruption reports whether a call has only met an election or a member that stops, so that one repetition will probably succeed.
 func isInterruption(err error) bool {

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/tenure"
@@ -216,7 +215,9 @@ func (w *Worker) updateStreak(ctx context.Context, j *Job, result Result) {
 
 // readQueue returns the statistics of the queue, or nil after an error.
 func (w *Worker) readQueue(ctx context.Context) *queue.Info {
-	q, err := apiclient.Call[queue.Info](ctx, w.Conn.API, apiclient.Request{Path: "queues/" + w.Queue, Timeout: w.Conn.Timeout})
+	ctx, cancel := context.WithTimeout(ctx, w.Conn.Timeout)
+	defer cancel()
+	q, err := queue.Get(ctx, w.Conn.Store, w.Queue)
 	if err != nil {
 		return nil
 	}
