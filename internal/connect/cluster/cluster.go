@@ -47,12 +47,13 @@ type Conn struct {
 	API     *apiclient.Client // requires a server that serves /api/v1, unlike Client and Store
 	Timeout time.Duration     // for one request
 
+	Mark atomic.Pointer[Mark] // from the last response to an enqueue; nil if that had none
+
 	pool   *failover.Pool
 	dialer *resolve.Dialer
 	login  *kvstore.Login // nil without a user
 
-	lackedService atomic.Pointer[time.Time] // see PrefersGRPC
-	longPolls     atomic.Int64              // see AdmitLongPoll
+	longPolls longPolls
 
 	running sync.WaitGroup // goroutines that end when Client is closed
 }
@@ -78,6 +79,7 @@ func Of(c *clientv3.Client) *Conn { return c.Ctx().Value(connKey{}).(*Conn) }
 // Open returns a Conn without waiting for a member. The caller must call Close.
 func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c := &Conn{Timeout: DefaultTimeout}
+	c.longPolls.config, c.longPolls.lanes = cfg, []*lane{{conn: c}}
 	isCommand := false
 	for _, option := range cfg.DialOptions {
 		switch o := option.(type) {
@@ -139,6 +141,7 @@ func (c *Conn) Close() {
 	c.API.Close()
 	c.pool.Close()
 	c.Client.Close()
+	c.longPolls.close()
 	c.running.Wait()
 }
 

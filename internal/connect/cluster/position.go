@@ -2,11 +2,23 @@ package cluster
 
 import (
 	"context"
+	"time"
 
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
-// Position returns a recent position for a write over HTTP. Its history ID is 0 if the cluster has reported none in time.
-func (c *Conn) Position(ctx context.Context) requestid.Position {
-	return c.pool.PositionWithin(ctx, positionTimeout)
+// positionTimeout limits the wait for a position.
+const positionTimeout = 250 * time.Millisecond
+
+// HonorsRequestIDs reports whether the cluster is known to execute a write once for each request ID, which etcd does not. Only then does
+// the pool move a write away from a silent endpoint.
+func (c *Conn) HonorsRequestIDs(ctx context.Context) bool {
+	return c.pool.PositionWithin(ctx, positionTimeout).History != 0
+}
+
+// A Mark is a point that the cluster has reached.
+type Mark struct {
+	Position requestid.Position
+	Revision int64
+	Received time.Time
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 )
 
-// advance acknowledges a job and claims the next one with one command, which is the first of the take with an ID. The claim is nil if no
+// advance acknowledges a job and claims the next one with one command, which is the first of a take. The claim is nil if no
 // job is free. gone says that the claim to acknowledge had ended.
 //
 // It bypasses the waiting room, so a busy worker could take each new job before a waiting one has sent its claim. Therefore it claims
 // nothing while workers wait for a job at this host, and its worker then joins them. Workers at other hosts compete for each job as usual.
-func (q *queue) advance(caller context.Context, c Caller, takeID, receipt string, worker *queuepb.Worker) (_ *Claim, gone bool, _ error) {
+func (q *queue) advance(caller context.Context, c Caller, t Take, receipt string) (_ *Claim, gone bool, _ error) {
 	if !q.module.life.Admit() {
 		return nil, false, route.ErrStopping
 	}
@@ -21,9 +21,10 @@ func (q *queue) advance(caller context.Context, c Caller, takeID, receipt string
 
 	ctx, cancel := q.module.writeContext() // as in claim
 	defer cancel()
-	began, id, request := time.Now(), stepID(takeID, 0), &queuepb.ClaimRequest{Queue: q.name, Acknowledge: receipt}
+	began, id := time.Now(), stepID(t.ID, 0)
+	request := &queuepb.ClaimRequest{Namespace: []byte(q.namespace), Queue: q.name, Acknowledge: receipt}
 	if !q.waiting.isShort.Load() {
-		request.Workers = []*queuepb.Worker{worker}
+		request.Workers = []*queuepb.Worker{t.worker()}
 	}
 	r, err := queuepb.NewQueuesClient(c.Store.Conn).Claim(id.attach(ctx), request)
 	if err != nil {

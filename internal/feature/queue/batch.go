@@ -68,8 +68,8 @@ func invalidElement(index int, job *queuepb.Job, err error) error {
 	return named
 }
 
-// EnqueueBatch has a member add jobs in their order. An error concerns all of them; see NeedsSingles.
-func EnqueueBatch(ctx context.Context, s kvstore.Store, name string, jobs []*queuepb.Job, id RequestID) ([]Outcome, error) {
+// enqueueBatch has a member add jobs in their order. An error concerns all of them; see NeedsSingles.
+func enqueueBatch(ctx context.Context, s kvstore.Store, name string, jobs []*queuepb.Job, id RequestID) ([]Outcome, error) {
 	r, err := Send(ctx, s, &queuepb.PutRequest{Queue: name, Jobs: jobs}, id)
 	if err != nil {
 		return nil, err
@@ -89,13 +89,13 @@ func OutcomesOf(r *queuepb.PutResponse, jobs []*queuepb.Job) ([]Outcome, error) 
 	return outcomes, nil
 }
 
-// NeedsSingles reports whether an error of EnqueueBatch says that the store accepts these jobs only one at a time.
+// NeedsSingles reports whether the error of a batch says that the store accepts these jobs only one at a time.
 func NeedsSingles(err error) bool { return LacksService(err) || kvstore.Is(err, fault.RequestTooLarge) }
 
 // PutBatch is Put for a batch. If that needs single enqueues, it may return the outcomes of only the first jobs, so that the request
 // ends in time. It does so only if the others have keys, since their next request will have another ID.
 func (m *Module) PutBatch(ctx context.Context, c Caller, name string, jobs []*queuepb.Job, id RequestID) ([]Outcome, error) {
-	outcomes, err := EnqueueBatch(ctx, c.Store, name, jobs, id)
+	outcomes, err := enqueueBatch(ctx, c.Store, name, jobs, id)
 	if !NeedsSingles(err) {
 		return outcomes, err
 	}

@@ -673,10 +673,11 @@ func (x *Claim) GetBody() []byte {
 }
 
 type TakeRequest struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Queue  string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	Worker *Worker                `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
-	Wait   int64                  `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Queue     string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Worker    *Worker                `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
+	Wait      int64                  `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	Namespace []byte                 `protobuf:"bytes,15,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The receipt of a job that is done. One command then acknowledges it and claims the next one, and the call does not wait. This
 	// needs format 12.
 	Acknowledge   string `protobuf:"bytes,4,opt,name=acknowledge,proto3" json:"acknowledge,omitempty"`
@@ -733,6 +734,13 @@ func (x *TakeRequest) GetWait() int64 {
 		return x.Wait
 	}
 	return 0
+}
+
+func (x *TakeRequest) GetNamespace() []byte {
+	if x != nil {
+		return x.Namespace
+	}
+	return nil
 }
 
 func (x *TakeRequest) GetAcknowledge() string {
@@ -1494,11 +1502,12 @@ const file_queue_proto_rawDesc = "" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\fR\x03job\x12\x1a\n" +
 	"\bprevious\x18\x03 \x01(\fR\bprevious\x12\x12\n" +
-	"\x04body\x18\x04 \x01(\fR\x04body\"\x87\x01\n" +
+	"\x04body\x18\x04 \x01(\fR\x04body\"\xa5\x01\n" +
 	"\vTakeRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12,\n" +
 	"\x06worker\x18\x02 \x01(\v2\x14.kvorum.queue.WorkerR\x06worker\x12\x12\n" +
-	"\x04wait\x18\x03 \x01(\x03R\x04wait\x12 \n" +
+	"\x04wait\x18\x03 \x01(\x03R\x04wait\x12\x1c\n" +
+	"\tnamespace\x18\x0f \x01(\fR\tnamespace\x12 \n" +
 	"\vacknowledge\x18\x04 \x01(\tR\vacknowledge\"\xac\x01\n" +
 	"\fTakeResponse\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x0e\n" +

@@ -43,8 +43,9 @@ func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*qu
 		}
 	}
 	for hasFailed := false; len(outcomes) < len(jobs) && !hasFailed; {
-		rest := jobs[len(outcomes):]
-		outcomes, hasFailed = enqueueBatch(ctx, conn, name, rest[:queue.FitBatch(rest)], options, outcomes)
+		from := len(outcomes)
+		to := from + queue.FitBatch(jobs[from:])
+		outcomes, hasFailed = enqueueBatch(ctx, conn, name, jobs[from:to], hasKey[from:to], options, outcomes)
 	}
 	for i := range outcomes {
 		outcomes[i].Duplicate = outcomes[i].Duplicate && hasKey[i] // otherwise an earlier attempt of this call has added it
@@ -57,16 +58,20 @@ func EnqueueAll(ctx context.Context, conn *cluster.Conn, name string, jobs []*qu
 
 // enqueueBatch sends one request, and appends its outcomes. hasFailed says that no further job may be sent.
 func enqueueBatch(
-	ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, options BatchOptions, outcomes []Outcome,
+	ctx context.Context, conn *cluster.Conn, name string, jobs []*queuepb.Job, hasKey []bool, options BatchOptions, outcomes []Outcome,
 ) (_ []Outcome, hasFailed bool) {
 	tracked, wasRepeated := failover.TrackRepetitions(ctx)
 	limited, cancel := context.WithTimeout(failover.PreferLeader(tracked), options.Limit)
 	defer cancel()
 	var results []queue.Outcome // remains nil if the jobs must be sent one at a time
-	id := queue.RequestID{Text: requestid.New()}
-	mayBeAdded, err := repeat(limited, func() (err error) {
-		if conn.PrefersGRPC(limited) {
-			results, err = queue.EnqueueBatch(limited, conn.Store, name, jobs, id)
+	s := newSender(conn, requestid.New(), &queuepb.PutRequest{Queue: name, Jobs: jobs}, hasKey...)
+	mayBeAdded, err := repeat(limited, func() error {
+		if s.mark == nil && !conn.HonorsRequestIDs(limited) {
+			return nil
+		}
+		r, err := s.send(limited)
+		if err == nil {
+			results, err = queue.OutcomesOf(r, jobs)
 		}
 		if queue.NeedsSingles(err) {
 			return nil
@@ -75,7 +80,7 @@ func enqueueBatch(
 	})
 	mayBeAdded = mayBeAdded || wasRepeated()
 
-	for i, job := range jobs {
+	for i, job := range s.request.Jobs {
 		var o Outcome
 		switch {
 		case err != nil:
@@ -84,7 +89,7 @@ func enqueueBatch(
 			o.Outcome = results[i]
 		case !hasFailed: // the key of the job keeps this from adding what an attempt above has added
 			single, wasRepeated := failover.TrackRepetitions(ctx)
-			o = enqueue(single, conn, name, job, options.Limit)
+			o = enqueue(single, conn, name, job, true, options.Limit)
 			o.Uncertain, hasFailed = o.Uncertain || wasRepeated(), failover.Transient(o.Err)
 		case mayBeAdded:
 			o.Err = outcomes[len(outcomes)-1].Err

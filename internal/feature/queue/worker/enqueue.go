@@ -3,34 +3,29 @@ package worker
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"net/http"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/feature/queue"
-	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/queuepb"
-	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // Enqueue adds a job that has all its options set, and retries for at most the time limit. After a transient error, the job may have
 // been added.
 //
-// All attempts have the same request ID, which protects against one that arrives late. They also name the same key in the
-// queue, which Enqueue gives the job if it has none. At a cluster that ignores IDs, and after a cutover, only that key
-// deduplicates. Each attempt gets a new position, since the key outlasts this loop.
+// All attempts have the same request ID, which protects against one that arrives late. They also name the same key, which Enqueue gives
+// the job if it has none. At a cluster that ignores IDs, and after a cutover, only that key deduplicates; see sender.
 func Enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (queue.Added, error) {
-	if len(job.Key) == 0 {
+	hasKey := len(job.Key) > 0
+	if !hasKey {
 		setKey(job, []byte(rand.Text()), limit)
 	}
 	if err := queue.CheckPut(job); err != nil {
 		return queue.Added{}, asRejection(err)
 	}
-	o := enqueue(ctx, conn, name, job, limit)
+	o := enqueue(ctx, conn, name, job, hasKey, limit)
 	return o.Added, o.Err
 }
 
@@ -39,34 +34,28 @@ func setKey(job *queuepb.Job, key []byte, limit time.Duration) {
 	job.Key, job.KeyTtl = key, int64(limit+time.Minute)
 }
 
-// enqueue is Enqueue for a valid job with a key.
-func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, limit time.Duration) (o Outcome) {
+// enqueue is Enqueue for a valid job with a key. needsKey says that the key must be stored below ids/.
+func enqueue(ctx context.Context, conn *cluster.Conn, name string, job *queuepb.Job, needsKey bool, limit time.Duration) (o Outcome) {
 	ctx, cancel := context.WithTimeout(failover.PreferLeader(ctx), limit)
 	defer cancel()
-	id := rand.Text()           // the route has to recognize a repetition, which members do not report for an ID from requestid.New
+	id := rand.Text()           // a proxy has to recognize a repetition, which members do not report for an ID from requestid.New
 	timeout := conn.Timeout / 2 // leaves time for a second attempt
-	byGRPC := func() (err error) {
-		o.Added, err = queue.Enqueue(ctx, conn.Store, name, job, queue.RequestID{Text: id})
-		return err
-	}
-	byHTTP := func() (err error) {
-		header := http.Header{}
-		header.Set(requestid.Header, id)
-		if position := conn.Position(ctx); position.History != 0 {
-			header.Set(extension.PositionHeader, position.String())
-		}
-		o.Added, err = apiclient.Call[queue.Added](ctx, conn.API, apiclient.Request{
-			Method: http.MethodPost, Path: "queues/" + name, Query: queue.FormatPut(job), Body: job.Body,
-			Idempotent: true, Header: header, Timeout: timeout,
-		})
-		return err
-	}
+	s := newSender(conn, id, &queuepb.PutRequest{Queue: name, Job: job}, needsKey)
 	mayBeAdded, err := repeat(ctx, func() error {
-		err := send(ctx, conn, byGRPC, byHTTP)
-		if errors.Is(err, context.DeadlineExceeded) { // the route makes several calls, which a slow cluster may never finish in that time
+		attempt := ctx
+		if !conn.HonorsRequestIDs(ctx) {
+			var cancel context.CancelFunc
+			attempt, cancel = context.WithTimeout(ctx, timeout)
+			defer cancel()
+		}
+		r, err := s.send(attempt)
+		if err == nil {
+			o.Added, err = queue.AddedOf(r)
+		}
+		if attempt.Err() != nil { // the proxy makes several calls, which a slow cluster may never finish in that time
 			timeout = min(2*timeout, 2*conn.Timeout)
 		}
-		return err
+		return asRejection(err)
 	})
 	o.Err, o.Uncertain = err, err != nil && mayBeAdded
 	return o

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/tenure"
@@ -67,6 +66,7 @@ type Job struct {
 
 	receipt string
 	claimed time.Time // the TTL began no earlier
+	backlog bool      // see queuepb.TakeResponse
 }
 
 func (w *Worker) loop(ctx context.Context) error {
@@ -85,8 +85,10 @@ func (w *Worker) loop(ctx context.Context) error {
 		switch {
 		case j != nil:
 			w.recovered()
-			if err := w.process(ctx, j); err != nil {
-				return err
+			for j != nil {
+				if j, err = w.process(ctx, j, &id); err != nil {
+					return err
+				}
 			}
 		case ctx.Err() != nil:
 		case isFirst && isInterruption(err):
@@ -118,7 +120,8 @@ func (w *Worker) settle(stopped context.Context, id *takeID) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(stopped), settleTime)
 	defer cancel()
 	if j, _ := w.take(ctx, id, 0); j != nil { // after an error, the claim expires
-		return w.process(stopped, j)
+		_, err := w.process(stopped, j, id)
+		return err
 	}
 	return nil
 }
@@ -129,8 +132,9 @@ func (w *Worker) recovered() {
 	}
 }
 
-// process executes a job, and reports the result. It returns an error only if the worker cannot continue.
-func (w *Worker) process(ctx context.Context, j *Job) error {
+// process executes a job, and reports the result. That may claim the next job, or leave a take to repeat in id. It returns an error only if
+// the worker cannot continue.
+func (w *Worker) process(ctx context.Context, j *Job, id *takeID) (next *Job, err error) {
 	// The time of the claim is a lower bound, which lies far too early if the take has moved between members.
 	if sent := time.Now(); sent.Sub(j.claimed) > w.TTL/4 && w.renew(ctx, j) == nil {
 		j.claimed = sent
@@ -146,13 +150,13 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 	defer cancel()
 	if result.Failure != nil {
 		w.reportFailure(reporting, ctx, j, result)
-	} else if err := persist(reporting, func() error { return w.acknowledge(reporting, j) }); err != nil {
+	} else if next, err = w.finish(reporting, j, id, ctx.Err() == nil && result.Fatal == nil); err != nil {
 		w.Logf("job %d is done, but may be delivered again: its acknowledgement was not confirmed: %v", j.ID, err)
 	}
 	if result.Fatal == nil {
 		w.updateStreak(ctx, j, result)
 	}
-	return result.Fatal
+	return next, result.Fatal
 }
 
 // reportingContext returns the context in which a result is reported. A claim survives an outage of any length, so a worker reports
@@ -216,7 +220,9 @@ func (w *Worker) updateStreak(ctx context.Context, j *Job, result Result) {
 
 // readQueue returns the statistics of the queue, or nil after an error.
 func (w *Worker) readQueue(ctx context.Context) *queue.Info {
-	q, err := apiclient.Call[queue.Info](ctx, w.Conn.API, apiclient.Request{Path: "queues/" + w.Queue, Timeout: w.Conn.Timeout})
+	ctx, cancel := context.WithTimeout(ctx, w.Conn.Timeout)
+	defer cancel()
+	q, err := queue.Get(ctx, w.Conn.Store, w.Queue)
 	if err != nil {
 		return nil
 	}

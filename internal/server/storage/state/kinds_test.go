@@ -24,7 +24,10 @@ func declaredKinds(t *testing.T) map[Kind]string {
 		t.Fatal(err)
 	}
 	names := map[Kind]string{}
-	elsewhere := map[string]string{"queueplan.EnqueueKind": fmt.Sprint(enqueueKind), "queueplan.ClaimKind": fmt.Sprint(claimKind)}
+	elsewhere := map[string]string{
+		"queueplan.EnqueueKind": fmt.Sprint(enqueueKind), "queueplan.ClaimKind": fmt.Sprint(claimKind),
+		"queueplan.AddKind": fmt.Sprint(addKind), "queueplan.AdvanceKind": fmt.Sprint(advanceKind),
+	}
 	for node := range ast.Preorder(file) {
 		spec, ok := node.(*ast.ValueSpec)
 		if !ok {
@@ -69,13 +72,13 @@ func TestKinds_EachRowStatesEachDecision(t *testing.T) {
 
 // Members of earlier releases apply the same log, so these decisions must never change.
 func TestKinds_KeepTheReleasedRules(t *testing.T) {
-	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9, 26: 10, 27: 10, 28: 11, 29: 11} // all others: 1
+	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9, 26: 10, 27: 10, 28: 11, 29: 11, 30: 12, 31: 12} // all others: 1
 	var (
 		byWitness   = []Kind{Publish, MemberAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, RaiseFormat, SetHistory, ReplicaAdd}
 		notReadOnly = []Kind{Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer, OwnPassword,
-			enqueueKind, claimKind}
+			enqueueKind, claimKind, addKind, advanceKind}
 
-		forAnyone     = []Kind{Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm, enqueueKind, claimKind}
+		forAnyone     = []Kind{Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm, enqueueKind, claimKind, addKind, advanceKind}
 		forUsers      = append(slices.Clone(forAnyone), LeaseGrant, OwnPassword)
 		forMaintainer = append(slices.Clone(forUsers), Compact)
 		forRoot       = append(slices.Clone(forMaintainer),
@@ -95,7 +98,7 @@ func TestKinds_KeepTheReleasedRules(t *testing.T) {
 	source.setRefusals()
 	follower := &batch{next: &View{Format: Format, follow: source}}
 
-	for kind := Put; kind <= claimKind; kind++ {
+	for kind := Put; kind <= advanceKind; kind++ {
 		r := kinds[kind]
 		if want := max(1, formats[kind]); r.format != want {
 			t.Errorf("kind %d has the format %d, want %d", kind, r.format, want)

@@ -34,7 +34,7 @@ func (b *batch) enqueue(c *queuepb.EnqueueCommand) (Outcome, error) {
 	b.recordFact(added.ID)
 	b.recordAsTxn(q.plan, 0)
 
-	return b.execute(q, &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate})
+	return b.executePlan(q, &queuepb.PutResponse{Id: added.ID, Duplicate: added.Duplicate})
 }
 
 func (r *replay) enqueue(*queuepb.EnqueueCommand) (*queuepb.PutResponse, error) {
@@ -58,9 +58,9 @@ func (b *batch) addJobs(c *queuepb.AddCommand) (Outcome, error) {
 	}
 
 	if !b.needsOutcomes {
-		return b.execute(q, nil)
+		return b.executePlan(q, nil)
 	}
-	return b.execute(q, responseOf(results))
+	return b.executePlan(q, responseOf(results))
 }
 
 func (r *replay) addJobs(c *queuepb.AddCommand) (*queuepb.PutResponse, error) {
@@ -90,7 +90,7 @@ func (b *batch) claim(c *queuepb.ClaimCommand) (Outcome, error) {
 
 	b.recordAsTxn(q.plan, q.steps)
 
-	return b.execute(q, &queuepb.ClaimResponse{Claims: p.Claims, Incomplete: p.Incomplete, Recorded: b.recording})
+	return b.executePlan(q, &queuepb.ClaimResponse{Claims: p.Claims, Incomplete: p.Incomplete, Recorded: b.recording})
 }
 
 func (b *batch) advance(c *queuepb.AdvanceCommand) (_ Outcome, err error) {
@@ -111,7 +111,7 @@ func (b *batch) advance(c *queuepb.AdvanceCommand) (_ Outcome, err error) {
 
 	b.recordFlag(gone)
 
-	return b.execute(q, &queuepb.ClaimResponse{Claims: p.Claims, Incomplete: p.Incomplete, Recorded: b.recording, Backlog: p.Backlog, Gone: gone})
+	return b.executePlan(q, &queuepb.ClaimResponse{Claims: p.Claims, Incomplete: p.Incomplete, Recorded: b.recording, Backlog: p.Backlog, Gone: gone})
 }
 
 // planClaim plans a claim with a queueplan.Finder.Cursor, and records its receipts.

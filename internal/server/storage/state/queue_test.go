@@ -81,7 +81,7 @@ func TestQueue_PlansOfALongQueueNeverChange(t *testing.T) {
 
 // The checksum covers the records of requests too, which no script shows. It is part of format 11, so never update it.
 func TestQueue_RecordsOfFormat11NeverChange(t *testing.T) {
-	const want uint64 = 0x1
+	const want uint64 = 0x543dc053e9602035
 	m := newTestMachineWithFormat(t, 11, false)
 	defer m.Close()
 	prefix := []byte("q/")

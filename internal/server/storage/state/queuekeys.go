@@ -13,7 +13,7 @@ import (
 )
 
 // queueKeys is the keys of one queue as the planner sees them. It is a queueplan.Reader with the permissions of a principal, and a
-// queueplan.Writer. A refused command must change nothing, so it collects the writes for batch.execute.
+// queueplan.Writer. A refused command must change nothing, so it collects the writes for batch.executePlan.
 type queueKeys struct {
 	queueplan.Keys
 	keys   mvcc.View
@@ -128,8 +128,8 @@ func (q *queueKeys) Deliver(key []byte, to *queuepb.Claim) {
 	q.plan = append(q.plan, plannedOp{action: delivers, key: key, claim: to})
 }
 
-// execute applies a plan completely or not at all, and completes its response.
-func (b *batch) execute(q *queueKeys, response proto.Message) (_ Outcome, err error) {
+// executePlan applies a plan completely or not at all, and completes its response.
+func (b *batch) executePlan(q *queueKeys, response proto.Message) (_ Outcome, err error) {
 	if err := b.checkPlan(q); err != nil {
 		return refused(err)
 	}

@@ -32,7 +32,9 @@ func BenchmarkApplyRecipes(b *testing.B) {
 		l := newRecipeLoad(b)
 		l.enqueue(b.N)
 		l.apply()
-		inGroups(b.N, l.take, l.acknowledge)
+		for id := range int64(b.N) {
+			l.advance(id + 1)
+		}
 		l.measure()
 	})
 	b.Run("lock and unlock", func(b *testing.B) {
@@ -104,25 +106,22 @@ func (l *recipeLoad) sharedLease(job int64) int64 {
 }
 
 func (l *recipeLoad) enqueue(n int) {
-	for id := range int64(n) {
-		job := &queuepb.Job{Body: make([]byte, 256), Attempts: 5, LengthMax: queueplan.IDEnd, Key: []byte(requestid.New())}
-		l.request(queueplan.EnqueueKind, &queuepb.EnqueueCommand{
-			Prefix: []byte(benchQueue), Job: job, Time: time.Now().UnixMilli(), KeyLease: l.sharedLease(id + 1),
+	for range n {
+		job := &queuepb.Job{Body: make([]byte, 256), Attempts: 5, LengthMax: queueplan.IDEnd, Key: []byte(requestid.New()), Automatic: true}
+		l.request(queueplan.AddKind, &queuepb.AddCommand{
+			Prefix: []byte(benchQueue), Jobs: []*queuepb.EnqueueCommand{{Job: job, Time: time.Now().UnixMilli()}},
 		})
 	}
 }
 
-func (l *recipeLoad) take(id int64) {
+// advance claims a job, and acknowledges the one that its worker, one of 32, had before.
+func (l *recipeLoad) advance(id int64) {
 	worker := &queuepb.Claimant{Name: []byte("worker on host (PID 1000)"), Seconds: 30, Random: id, Lease: l.sharedLease(id)}
-	l.request(queueplan.ClaimKind, &queuepb.ClaimCommand{
-		Prefix: []byte(benchQueue), Time: time.Now().UnixMilli(), Claimants: []*queuepb.Claimant{worker},
+	done := queueplan.Receipt{ID: max(0, id-32), Seconds: 30, Random: id - 32}
+	l.request(queueplan.AdvanceKind, &queuepb.AdvanceCommand{
+		Claim:  &queuepb.ClaimCommand{Prefix: []byte(benchQueue), Time: time.Now().UnixMilli(), Claimants: []*queuepb.Claimant{worker}},
+		DoneId: done.ID, DoneReceipt: []byte(done.String()),
 	})
-}
-
-func (l *recipeLoad) acknowledge(id int64) {
-	claim, receipt := benchQueue.Of(queueplan.Claims, id), queueplan.Receipt{ID: id, Seconds: 30, Random: id}
-	l.request(state.Txn, txn.If(txn.Equals(claim, receipt.String()),
-		txn.Delete(claim), txn.Delete(benchQueue.Of(queueplan.Jobs, id)), txn.Delete(benchQueue.Of(queueplan.Body, id))))
 }
 
 // lockLease scatters the leases of locks, as random IDs do.
