@@ -59,6 +59,9 @@ func (w *world) runMember(p *process) error {
 	if isOfCluster || p.name == extraMemberName {
 		flags = append(flags, "--join="+strings.Join(w.memberURLs(peerPort), ","))
 	}
+	if w.has(withHeldFormat) || (w.has(withUpgrade) && p.name == memberNames[0] && !w.hasHeldFormat.Swap(true)) {
+		flags = append(flags, "--hold-format")
+	}
 	if w.has(withBackups) && isOfCluster {
 		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
 	}

@@ -63,7 +63,8 @@
 // time that it has taken before the first step. Their jobs have one attempt, and each must run once and in time. No client is
 // behind an HTTP/2 balancer, which G13 does not cover.
 //
-// The members keep their version, so an upgrade is a rolling restart here.
+// The members keep their version, so an upgrade is a rolling restart here. Half of the random runs begin in the data format of the last
+// release, and half of those raise it when the first member restarts.
 //
 // During planned work and single faults, etcd's client also keeps streams that require a leader, and the ended ones are counted.
 //

@@ -91,7 +91,9 @@ func TestSeeds(t *testing.T) {
 // which breaks the same guarantee but may have another cause.
 func runSeed(t *testing.T, seed uint64) string {
 	s := generate(seed, strings.FieldsFunc(*actionsFlag, func(r rune) bool { return r == ',' }))
-	s.Strict = !usesFixedSeeds()
+	if s.Strict = !usesFixedSeeds(); s.Strict {
+		s.drawFormat()
+	}
 	output, found := executeWithOutput(t, s)
 	if found == nil {
 		return output

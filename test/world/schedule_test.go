@@ -63,6 +63,10 @@ const (
 	withOuterFolder = "outer-folder" // it has releases too
 	withRootFolder  = "root-folder"
 
+	// With one of these, the data has the format of the last release: throughout the run, or until the first member restarts.
+	withHeldFormat = "held-format"
+	withUpgrade    = "upgrade"
+
 	// withFleet replaces the programs and agents with twenty machines of all three kinds, which only follow the folder.
 	withFleet = "fleet"
 
@@ -206,6 +210,14 @@ func (g *generator) drawSetup() {
 	}
 	if folder := pick(g.randomFor("folder"), []string{"", "", withOuterFolder, withRootFolder}); folder != "" {
 		g.Setup = append(g.Setup, folder)
+	}
+}
+
+// drawFormat lets half of the runs begin in the format of the last release. The fixed seeds do not, since saved schedules cover that.
+func (s *schedule) drawFormat() {
+	g := generator{schedule: *s}
+	if option := pick(g.randomFor("format"), []string{"", "", withHeldFormat, withUpgrade}); option != "" {
+		s.Setup = append(s.Setup, option)
 	}
 }
 

@@ -96,6 +96,8 @@ type world struct {
 	releases releases
 	outer    outerFolder
 
+	hasHeldFormat atomic.Bool // see withUpgrade
+
 	// Of a planned run.
 	tenancy     tenancy
 	redirection redirection

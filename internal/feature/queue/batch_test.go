@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"context"
 	"net/http"
 	"strconv"
 	"sync/atomic"
@@ -44,14 +43,8 @@ func (c client) addStaggered(jobs int, step time.Duration, lengthMax int64) (all
 			Delay: int64(i+1) * int64(step), Attempts: 1, LengthMax: lengthMax, Key: []byte(strconv.Itoa(i)), KeyTtl: int64(KeyTTLDefault),
 		}})
 	}
-	c.member.queue(name).add(c.t.Context(), c.caller, all, false, func(ctx context.Context, _ Caller, some []*Submission) error {
-		for _, s := range some {
-			if err := (storeMember{c.store}).Enqueue(ctx, []*Submission{s}, true); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	q := c.member.queue(name)
+	q.add(c.t.Context(), c.caller, all, false, proposal{queue: q, all: all, isBatch: true}.execute)
 	return all
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"github.com/kvorum/kvorum/internal/protocol/queuepb"
 )
 
 // These results are part of format 11.
@@ -59,6 +61,24 @@ func FuzzRecord(f *testing.F) {
 		want.Error = text
 		if err := json.Unmarshal(ParseRecord(stored).WithError(text).Encode(), &got); err != nil || got != want {
 			t.Errorf("%s becomes %+v: %v", stored, got, err)
+		}
+	})
+}
+
+// Earlier versions read records with encoding/json and with ParseRecord, which is unchanged.
+func FuzzAutomaticID(f *testing.F) {
+	f.Add([]byte("KEY7"))
+	f.Add([]byte(`","automatic_id":"x"}`))
+	f.Fuzz(func(t *testing.T, key []byte) {
+		var plan Txn
+		job := &queuepb.Job{Attempts: 3, Key: key[:min(len(key), 256)], Automatic: true}
+		Keys("q/").writeJob(&plan, &queuepb.EnqueueCommand{Job: job}, 1, new(timeCache))
+		value := plan.Ops[0].GetRequestPut().Value
+		if len(plan.Ops) != 2 || !json.Valid(value) || AutomaticIDIn(value) != AutomaticID(job) {
+			t.Errorf("%d operations store %s", len(plan.Ops), value)
+		}
+		if r := ParseRecord(value); r.AttemptsMax != 3 || AutomaticIDIn(r.WithError(string(key)).Encode()) != "" {
+			t.Errorf("%s is parsed as %+v", value, r)
 		}
 	})
 }
