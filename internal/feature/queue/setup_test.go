@@ -51,13 +51,16 @@ func withMember(t *testing.T, test func(*testing.T, client)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := client{t: t, store: memstore.New(t)}
 		c.member = NewModule(route.Host{Store: c.store.Store})
-		c.member.RunAt(storeMember{c.store})
+		c.member.RunAt(storeMember{store: c.store})
 		test(t, c.as("", nil).atNewHost())
 	})
 }
 
 // storeMember implements Member.
-type storeMember struct{ store *memstore.Store }
+type storeMember struct {
+	Member
+	store *memstore.Store
+}
 
 func (storeMember) LeaseEpoch() LeaseEpoch { return LeaseEpoch{} }
 
@@ -73,19 +76,20 @@ func commandOf(ctx context.Context, kind state.Kind, m proto.Message, request []
 	return c
 }
 
-func (m storeMember) Enqueue(ctx context.Context, all []*Submission, _ bool) error {
-	p := all[0] // test/queues covers batches
-	r, err := m.store.Propose(commandOf(ctx, queueplan.EnqueueKind, p.Command, p.Request))
-	p.Added, _ = r.(*queuepb.PutResponse)
-	p.Err = err
-	if err == queueplan.ErrFull || err == queueplan.ErrUnknown || err == queueplan.ErrLeaseGone {
-		return nil
-	}
-	return err
+// The store has the newest format. Package test/queues covers format 11, and the history.
+
+func (storeMember) Mark() *queuepb.Mark { return new(queuepb.Mark) }
+
+func (storeMember) MayHaveParts(context.Context, int) bool { return false }
+
+func (m storeMember) Add(ctx context.Context, c *queuepb.AddCommand, request []byte) (*queuepb.PutResponse, error) {
+	r, err := m.store.Propose(commandOf(ctx, queueplan.AddKind, c, request))
+	response, _ := r.(*queuepb.PutResponse)
+	return response, err
 }
 
-func (m storeMember) Claim(ctx context.Context, c *queuepb.ClaimCommand) (*queuepb.ClaimResponse, error) {
-	r, err := m.store.Propose(commandOf(ctx, queueplan.ClaimKind, c, nil))
+func (m storeMember) Claim(ctx context.Context, c *queuepb.AdvanceCommand) (*queuepb.ClaimResponse, error) {
+	r, err := m.store.Propose(commandOf(ctx, queueplan.AdvanceKind, c, nil))
 	response, _ := r.(*queuepb.ClaimResponse)
 	return response, err
 }

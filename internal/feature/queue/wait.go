@@ -25,14 +25,12 @@ type waitingRoom struct {
 	reader   atomic.Pointer[string] // the last caller whose permission was checked
 	reserved atomic.Int64           // the number of reservations that have not ended
 	missed   atomic.Bool            // a worker with a reservation has found no job, so the counts may be wrong
+	isShort  atomic.Bool            // the last round has left workers without a reservation
 
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
 
-type waiter struct {
-	arrived, deadline time.Time
-	isTentative       bool // it is a proxy's claim, which waits only while other workers have reserved the free jobs
-}
+type waiter struct{ arrived, deadline time.Time }
 
 // The result of a waitCall is whether the worker has a reservation.
 type waitCall = call[waiter, bool]
@@ -79,12 +77,13 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 			room.reserved.Add(1)
 			context.AfterFunc(r.ctx, room.endReservation)
 			r.finish(true)
-		case isLate, r.request.isTentative && free == 0:
+		case isLate:
 			r.finish(false)
 		default:
 			rest = append(rest, r)
 		}
 	}
+	room.isShort.Store(len(rest) > 0)
 	if len(rest) > 0 {
 		next := slices.MinFunc(rest, func(a, b *waitCall) int { return a.request.deadline.Compare(b.request.deadline) })
 		waiting, cancel := context.WithDeadline(untilWoken, next.request.deadline)
@@ -174,6 +173,7 @@ func (q *queue) awaitChange(ctx context.Context, s kvstore.Store, revision int64
 }
 
 func (room *waitingRoom) stopWatching() {
+	room.isShort.Store(false)
 	if room.changes != nil {
 		room.changes.stop()
 	}

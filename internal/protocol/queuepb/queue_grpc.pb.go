@@ -30,7 +30,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
+// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment alone is a plain transaction.
 //
 // The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
 // for an Enqueue whose request ID has the record of another kind of request.
@@ -42,7 +42,7 @@ type QueuesClient interface {
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
 	// it needs no space, and only finds the record of that ID.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
-	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
+	// Take waits for a free job at a member, and claims it. It honors a request ID.
 	Take(ctx context.Context, in *TakeRequest, opts ...grpc.CallOption) (*TakeResponse, error)
 	// Renew extends a claim by the TTL in its receipt.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
@@ -112,7 +112,7 @@ func (c *queuesClient) Release(ctx context.Context, in *ReleaseRequest, opts ...
 // All implementations must embed UnimplementedQueuesServer
 // for forward compatibility.
 //
-// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment is a plain transaction.
+// Queues serves producers, workers, and the routes of members and proxies. An acknowledgment alone is a plain transaction.
 //
 // The code Unimplemented tells the caller to do without the service. A member returns it for a field that it does not know, and
 // for an Enqueue whose request ID has the record of another kind of request.
@@ -124,7 +124,7 @@ type QueuesServer interface {
 	// Claim gives the oldest free jobs to workers. It does not wait for a job, and honors a request ID. Without workers,
 	// it needs no space, and only finds the record of that ID.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
-	// Take waits for a free job at the member or proxy that receives the call, and claims it. It honors a request ID.
+	// Take waits for a free job at a member, and claims it. It honors a request ID.
 	Take(context.Context, *TakeRequest) (*TakeResponse, error)
 	// Renew extends a claim by the TTL in its receipt.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)

@@ -31,6 +31,7 @@ var requests = map[state.Kind]proto.Message{
 	state.FollowSource: &commandpb.FollowRequest{}, state.Timestamp: &commandpb.TimestampRequest{},
 	state.Downgrade: &pb.DowngradeRequest{}, state.Auth: &commandpb.AuthRequest{}, state.Administer: &commandpb.AdminRequest{},
 	state.OwnPassword: &commandpb.AuthChange{}, queueplan.EnqueueKind: &queuepb.EnqueueCommand{}, queueplan.ClaimKind: &queuepb.ClaimCommand{},
+	queueplan.AddKind: &queuepb.AddCommand{}, queueplan.AdvanceKind: &queuepb.AdvanceCommand{},
 	state.WitnessAdd: &commandpb.MemberAddRequest{}, state.ReplicaAdd: &commandpb.MemberAddRequest{},
 }
 
@@ -84,7 +85,7 @@ func (r generator) value(f protoreflect.FieldDescriptor) protoreflect.Value {
 // invalidCommand returns a command with random fields or damaged bytes. Most are
 // invalid.
 func (r generator) invalidCommand(t testing.TB) (b []byte) {
-	kind := state.Kind(1 + r.IntN(int(queueplan.ClaimKind)))
+	kind := state.Kind(1 + r.IntN(int(queueplan.AdvanceKind)))
 	c := r.command(r.Int64N(50), r.Int64N(10))
 	switch m := requests[kind]; {
 	case r.IntN(3) == 0:

@@ -322,9 +322,18 @@ func (s *script) apply(out *strings.Builder, commands ...state.Command) {
 		case *pb.TxnResponse:
 			printTxn(out, "  ", r)
 		case *queuepb.PutResponse:
-			fmt.Fprintln(out, "  job", r.Id, "duplicate", r.Duplicate)
+			results := r.Results
+			if results == nil {
+				results = []*queuepb.PutResponse{r}
+			}
+			for _, r := range results {
+				fmt.Fprintln(out, "  job", r.Id, "duplicate", r.Duplicate)
+			}
 		case *queuepb.ClaimResponse:
 			fmt.Fprintln(out, "  incomplete", r.Incomplete, "recorded", r.Recorded, "repeated", r.Repeated)
+			if r.Backlog || r.Gone {
+				fmt.Fprintln(out, "  backlog", r.Backlog, "gone", r.Gone)
+			}
 			for _, c := range r.Claims {
 				fmt.Fprintf(out, "  claim %q of %q\n", c.Receipt, c.Body)
 			}
@@ -579,16 +588,30 @@ func parseCommand(t *testing.T, words []string) state.Command {
 			q.Expired = []state.Deadline{{Key: plain[1], At: q.Deadline}}
 		}
 		return state.Command{Kind: state.Tree, Encoded: q.Append(nil)}
-	case "enqueue": // prefix and body
+	case "enqueue", "add": // prefix and bodies; enqueue has one
 		_, onlyKnown := named["only-known"]
-		job := &queuepb.Job{Body: key(plain[1]), Delay: int("delay"), Attempts: int("attempts"), LengthMax: int("length"), Key: []byte(named["key"])}
-		return state.Command{Kind: queueplan.EnqueueKind, Request: &queuepb.EnqueueCommand{
-			Prefix: key(plain[0]), Job: job, Time: int("time"), Due: int("due"), DelayLease: int("lease"), KeyLease: int("lease"), OnlyKnown: onlyKnown,
-		}}
-	case "claim": // prefix and the names of workers
+		_, automatic := named["automatic"]
+		all := &queuepb.AddCommand{Prefix: key(plain[0])}
+		for _, body := range plain[1 : len(plain)-2] {
+			job := &queuepb.Job{
+				Body: key(body), Delay: int("delay"), Attempts: int("attempts"), LengthMax: int("length"), Key: []byte(named["key"]), Automatic: automatic,
+			}
+			all.Jobs = append(all.Jobs, &queuepb.EnqueueCommand{
+				Job: job, Time: int("time"), Due: int("due"), DelayLease: int("lease"), KeyLease: int("lease"), OnlyKnown: onlyKnown, KnownId: int("known"),
+			})
+		}
+		if words[0] == "add" {
+			return state.Command{Kind: queueplan.AddKind, Request: all}
+		}
+		all.Jobs[0].Prefix = all.Prefix
+		return state.Command{Kind: queueplan.EnqueueKind, Request: all.Jobs[0]}
+	case "claim", "advance": // prefix and the names of workers
 		q := &queuepb.ClaimCommand{Prefix: key(plain[0]), Time: int("time")}
 		for _, name := range plain[1 : len(plain)-2] {
 			q.Claimants = append(q.Claimants, &queuepb.Claimant{Name: key(name), Seconds: 30, Random: int("random"), Lease: int("lease")})
+		}
+		if words[0] == "advance" {
+			return state.Command{Kind: queueplan.AdvanceKind, Request: &queuepb.AdvanceCommand{Claim: q, DoneId: int("done"), DoneReceipt: []byte(named["receipt"])}}
 		}
 		return state.Command{Kind: queueplan.ClaimKind, Request: q}
 	case "raw":
