@@ -9,6 +9,7 @@
 // instead of the programs and agents: twenty machines that follow a folder with Follow, sync or the HTTP poll. Half of
 // the runs have automatic backups, and half a TCP or HTTP/2 load balancer. In a fifth, members and their direct clients
 // use TLS with certificates of half a minute. In another fifth, clients list an address at which a foreign cluster may start.
+// In half of the runs, the programs carry their calls on call streams, and in the others they make unary calls.
 //
 // Most runs lower some limits of package simhook to a few events, keys or bytes, so that small data overflows queues, and is
 // read, sent and written in pieces. Others let a few clients count as a large fleet, or wait for admission slots. The same package

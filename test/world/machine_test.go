@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/server"
 	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/resolve"
@@ -232,6 +234,9 @@ func (m *machine) live() *process {
 // connect returns a client of the process.
 func (p *process) connect(user string, options ...grpc.DialOption) *client.Client {
 	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx), DialOptions: append(options, p.callFaultOptions()...)}
+	if p.w.has(withCallStreams) { // otherwise its interceptors keep a client from using one
+		cfg.DialOptions = append(cfg.DialOptions, cluster.WithCarry(failover.CarryAlways))
+	}
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
 	}

@@ -55,6 +55,10 @@ const (
 	// withFormerAddress makes long-running clients also list a retired member, at which a foreign cluster may start.
 	withFormerAddress = "former-address"
 
+	// withCallStreams makes the programs carry their calls on a stream from the first one. Otherwise they make only unary calls. The proxy
+	// and the commands always follow their default.
+	withCallStreams = "call-streams"
+
 	// With one of these, a program and an agent connect through a load balancer.
 	withTCPBalancer   = "tcp-balancer"
 	withHTTP2Balancer = "http2-balancer"
@@ -206,6 +210,9 @@ func (g *generator) drawSetup() {
 	}
 	if folder := pick(g.randomFor("folder"), []string{"", "", withOuterFolder, withRootFolder}); folder != "" {
 		g.Setup = append(g.Setup, folder)
+	}
+	if g.randomFor(withCallStreams).IntN(2) == 0 {
+		g.Setup = append(g.Setup, withCallStreams)
 	}
 }
 

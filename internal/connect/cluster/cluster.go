@@ -70,6 +70,14 @@ type commandOption struct{ grpc.EmptyDialOption }
 // AsCommand returns a dial option that sets failover.Options.Command.
 func AsCommand() grpc.DialOption { return commandOption{} }
 
+type carryOption struct {
+	grpc.EmptyDialOption
+	policy failover.CarryPolicy
+}
+
+// WithCarry returns a dial option that sets failover.Options.Carry, whatever the other options are.
+func WithCarry(policy failover.CarryPolicy) grpc.DialOption { return carryOption{policy: policy} }
+
 type connKey struct{}
 
 // Of returns the Conn that a client belongs to.
@@ -78,13 +86,21 @@ func Of(c *clientv3.Client) *Conn { return c.Ctx().Value(connKey{}).(*Conn) }
 // Open returns a Conn without waiting for a member. The caller must call Close.
 func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c := &Conn{Timeout: DefaultTimeout}
-	isCommand := false
+	isCommand, carry := false, failover.CarryWhenBusy
+	var chosen *failover.CarryPolicy
 	for _, option := range cfg.DialOptions {
 		switch o := option.(type) {
 		case timeoutOption:
 			c.Timeout = o.timeout
 		case commandOption:
 			isCommand = true
+		case carryOption:
+			chosen = &o.policy
+		default:
+			// gRPC's options are opaque. Any of them may be a stats handler, credentials or a compressor, which a call stream would bypass.
+			if !tlsfiles.IsOption(option) {
+				carry = failover.CarryNever
+			}
 		}
 	}
 	var loginOptions []grpc.DialOption
@@ -95,7 +111,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
 	cfg.Context = context.WithValue(cmp.Or(cfg.Context, context.Background()), connKey{}, c)
 	c.dialer = resolve.NewDialer(cfg.Context)
-	c.pool = newPool(cfg, failover.Options{Command: isCommand, Dialer: c.dialer, LearnerWait: c.Timeout})
+	c.pool = newPool(cfg, failover.Options{Command: isCommand, Dialer: c.dialer, LearnerWait: c.Timeout, Carry: *cmp.Or(chosen, &carry)})
 	cfg.DialOptions = slices.Concat(
 		fixedWindows,
 		[]grpc.DialOption{c.pool.WithDialer(grpcdial.Func(c.dialer))},

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
 )
 
@@ -130,19 +131,31 @@ func (b *links) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pool.Store(c.pool)
-	l, err := b.chooseLocked(c)
+	if c.conn == c.pool.mu.conn {
+		c.pool.mu.links = b
+	}
+	l, headers, err := b.pickLocked(c, info.FullMethodName)
 	if err != nil {
 		return balancer.PickResult{}, err
 	}
-	result := balancer.PickResult{SubConn: l.conn}
-	// A side connection is meant for one member, whatever its lineage is, and a health check asks for the lineage.
-	if e := cmp.Or(c.pin.endpoint, c.endpoint); e != nil && info.FullMethodName != healthpb.Health_Check_FullMethodName {
-		c.expected, result.Metadata = c.pool.mu.own.lineage.ID, c.pool.mu.own.expected
-		if e.outsider != 0 {
-			return balancer.PickResult{}, errForeign
+	return balancer.PickResult{SubConn: l.conn, Metadata: headers}, nil
+}
+
+// pickLocked returns the link of a call, and the headers that it adds. It requires the locks of both the pool and the balancer.
+func (b *links) pickLocked(c *call, method string) (l *link, headers metadata.MD, err error) {
+	if l, c.picked = c.picked, nil; l == nil || l.unusable != nil {
+		if l, err = b.chooseLocked(c); err != nil {
+			return nil, nil, err
 		}
 	}
-	return result, nil
+	// A side connection is meant for one member, whatever its lineage is, and a health check asks for the lineage.
+	if e := cmp.Or(c.pin.endpoint, c.endpoint); e != nil && method != healthpb.Health_Check_FullMethodName {
+		c.expected, headers = c.pool.mu.own.lineage.ID, c.pool.mu.own.expected
+		if e.outsider != 0 {
+			return l, nil, errForeign
+		}
+	}
+	return l, headers, nil
 }
 
 // chooseLocked requires the locks of both the pool and the balancer.

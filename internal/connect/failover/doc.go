@@ -64,5 +64,7 @@
 //  6. Pool.hedge hedges an attempt that is overdue. The put may be lost between two members, or only slow, so
 //     the attempt continues.
 //
+// An attempt is a unary gRPC call, or a call on the stream of its connection (carry.go). The loops do not distinguish the two.
+//
 // A proxy runs loops 3 to 6 again for the attempts of its clients, and keeps their IDs and positions.
 package failover

@@ -16,13 +16,14 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/connect/callstream"
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 )
 
 // DialOptions make a gRPC connection send its calls through the pool. Its resolver must report the pool's addresses.
 func (p *Pool) DialOptions(connectTimeout time.Duration) []grpc.DialOption {
-	return []grpc.DialOption{
+	options := []grpc.DialOption{
 		grpc.WithDisableServiceConfig(), // the service config of etcd's client selects round robin
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"` + balancerName + `": {}}]}`),
 		grpc.WithNoProxy(), // gRPC would replace the addresses with that of the proxy
@@ -33,6 +34,10 @@ func (p *Pool) DialOptions(connectTimeout time.Duration) []grpc.DialOption {
 			MinConnectTimeout: connectTimeout,
 		}),
 	}
+	if p.options.Carry != CarryNever {
+		options = append(options, callstream.DialOption())
+	}
+	return options
 }
 
 // A pin directs calls to one endpoint. The zero value lets the pool choose.
@@ -80,10 +85,6 @@ type request struct {
 	conn    *grpc.ClientConn
 	invoke  grpc.UnaryInvoker
 	options []grpc.CallOption
-}
-
-func (r *request) send(ctx context.Context) error {
-	return r.invoke(ctx, r.method, r.in, r.out, r.conn, r.options...)
 }
 
 // slowLinkRate is the number of bytes a second that a working connection is assumed to carry at least.

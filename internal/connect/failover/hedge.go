@@ -144,7 +144,7 @@ func (p *Pool) sendHedge(original *call, slow *Endpoint, limit time.Duration) (i
 	err := ErrUnavailable
 	if next, ok := p.repetitionOf(ctx, r, original.lineageID, slow, nil); ok {
 		c := p.newCall(ctx, next, false)
-		err = r.send(c.ctx)
+		err = p.transmit(c)
 		original.hedges.sent = p.finish(c, err) != nil || original.hedges.sent
 	}
 	<-p.hedges
@@ -171,7 +171,7 @@ func (p *Pool) repetitionOf(ctx context.Context, r *request, lineageID uint64, f
 
 // send makes one attempt of a unary call, and returns the result of that attempt and its hedges.
 func (p *Pool) send(c *call) error {
-	err := causeOf(c.ctx, c.request.send(c.ctx))
+	err := causeOf(c.ctx, p.transmit(c))
 	p.finish(c, err)
 	c.hedges.running.Wait()
 	if c.hedges.sent && c.awaits == aCommit {

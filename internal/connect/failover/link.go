@@ -40,6 +40,7 @@ type link struct {
 	// Protected by links.mu.
 	unusable error // the error for the picker; nil if the link is ready
 	closed   bool
+	carrying carrying
 }
 
 type linkKey struct{}
@@ -73,6 +74,7 @@ func (l *link) update(s balancer.SubConnState) {
 		r.stopRaceLocked()
 	}
 	l.ready.Store(s.ConnectivityState == connectivity.Ready)
+	l.carrying.reset()
 	switch state := s.ConnectivityState; {
 	case state == connectivity.Connecting:
 		if l == r.current {
@@ -141,6 +143,7 @@ func (r *route) closeLocked() {
 func (l *link) closeLocked() {
 	l.closed, l.unusable = true, ErrUnavailable
 	l.ready.Store(false)
+	l.carrying.reset()
 	l.conn.Shutdown()
 }
 

@@ -33,6 +33,9 @@ type Options struct {
 	// LearnerWait is how long streams look for a voter among several endpoints, before they end with ErrLearner. The
 	// default is 5 s.
 	LearnerWait time.Duration
+
+	// Carry says when unary calls use a call stream.
+	Carry CarryPolicy
 }
 
 // Pool is a set of endpoints of one cluster. It is safe for concurrent use.
@@ -51,6 +54,7 @@ type Pool struct {
 	mu struct {
 		sync.Mutex
 		conn      grpc.ClientConnInterface // for probes; nil until Attach
+		links     *links                   // the balancer of conn; nil before its first call
 		endpoints []*Endpoint
 		position  knownPosition
 		leader    knownLeader
@@ -138,6 +142,7 @@ type call struct {
 	endpoint      *Endpoint  // nil until one is chosen
 	expected      lineage.ID // the lineage that it has named; see survey.go
 	link          *link      // nil for HTTP
+	picked        *link      // the result of the next pick, if Pool.streamFor has made it already
 	assigned      time.Time  // when its endpoint was chosen
 	waiting       time.Time  // since when it expects a response; zero for a stream that has received one since its last request
 	needsNoLeader bool       // see restartsList

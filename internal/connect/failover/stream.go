@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/protocol/callwire"
 	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
@@ -22,6 +23,9 @@ import (
 func (p *Pool) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	if method == callwire.Path { // it belongs to a link, and its calls fail over one by one
+		return open(metadata.NewOutgoingContext(ctx, nil), desc, conn, method, o...) // they also bring their own headers
+	}
 	_ = p.awaitCluster(ctx, conn, false) // only writes fail
 	switch rules[method] {
 	case renews:

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/protocol/callwire"
 )
 
 // Login is the token source of a program with a password, for gRPC and HTTP alike. While the password is rejected, it logs
@@ -110,6 +112,9 @@ func (l *Login) invoke(
 func (l *Login) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	if method == callwire.Path { // each of its calls has a token
+		return next(ctx, desc, conn, method, o...)
+	}
 	return l.over(intercepted{conn: conn, open: next}).NewStream(ctx, desc, method, o...)
 }
 

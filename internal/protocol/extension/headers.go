@@ -72,6 +72,9 @@ const (
 
 // Headers and trailers of single methods.
 const (
+	// CallStreamHeader (server to client) accepts a call stream; see package callwire.
+	CallStreamHeader = "kvorum-call-stream"
+
 	// ExpiringHeader (client to member) asks Range which keys have a TTL of the v2 API; see ExpiringSet.
 	ExpiringHeader = "kvorum-expiring"
 

@@ -95,7 +95,7 @@ func New(o Options) (*Upstream, error) {
 	o = o.withDefaults()
 	u := &Upstream{options: o, resolver: manual.NewBuilderWithScheme("kvorum")}
 	u.BeginRead = func() func(uint64, int64) { return func(uint64, int64) {} }
-	u.pool = failover.NewPool(failover.Options{Proxy: true, Dialer: o.Dialer})
+	u.pool = failover.NewPool(failover.Options{Proxy: true, Dialer: o.Dialer, Carry: failover.CarryWhenBusy})
 	u.http.init(u)
 	configured, err := addresses(o.Endpoints, o.TLS != nil)
 	if err != nil {

@@ -19,10 +19,14 @@ func Caller(ctx context.Context, valid func(any) bool, find func() any) any {
 		return find()
 	}
 	if s.caller == nil {
-		last := s.c.caller.Load()
+		cache := &s.c.caller
+		if s.isCarried() {
+			cache = &s.defined.caller
+		}
+		last := cache.Load()
 		if last == nil || last.head != s.head || !valid(last.value) {
 			last = &caller{head: s.head, value: find()}
-			s.c.caller.Store(last)
+			cache.Store(last)
 		}
 		s.caller = last
 	}

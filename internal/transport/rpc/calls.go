@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/protocol/callwire"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -71,7 +72,7 @@ func (c *conn) reject(b *block, code http2.ErrCode) {
 
 // mayOpen reports whether the client may open another call.
 func (c *conn) mayOpen(urgent bool) bool {
-	belowLimits := len(c.calls)+c.abandoned < int(min(c.options.ConcurrentStreamsMax, streamsMax)) && c.abandoned < abandonedMax
+	belowLimits := len(c.calls)+len(c.carried())+c.abandoned < int(min(c.options.ConcurrentStreamsMax, streamsMax)) && c.abandoned < abandonedMax
 	return belowLimits && c.mayReceive(urgent) &&
 		(urgent || c.mayGrow(c.out.pending, c.options.PendingBytesMax))
 }
@@ -86,6 +87,10 @@ func (c *conn) open(b *block, h *head) {
 			h = readHead(append(slices.Clone(h.fields), hpack.HeaderField{Name: requestid.Header, Value: b.requestID}))
 		}
 		c.begin(b, h, c.server.http, time.Time{})
+		return
+	}
+	if b.path == callwire.Path && c.mayCarry(h) {
+		c.openCarrier(b, h)
 		return
 	}
 	var deadline time.Time
@@ -112,13 +117,19 @@ func (c *conn) open(b *block, h *head) {
 	c.begin(b, h, m, deadline)
 }
 
-func (c *conn) begin(b *block, h *head, m *method, deadline time.Time) {
+// newStream adds the stream of a header block to the open calls. c.mu is held.
+func (c *conn) newStream(b *block, h *head, m *method, deadline time.Time) *stream {
 	s := &stream{
 		c: c, id: b.stream, path: b.path, method: m, head: h, deadline: deadline, urgent: c.isUrgent(b.path, h),
 		requestID: b.requestID, receivedAll: b.end, receiveWindow: int(c.options.StreamWindowBytes), sendWindow: c.out.streamWindow,
 	}
 	c.calls[s.id] = s
 	c.charge(s, s.openBytes())
+	return s
+}
+
+func (c *conn) begin(b *block, h *head, m *method, deadline time.Time) {
+	s := c.newStream(b, h, m, deadline)
 	if m.unary == nil {
 		s.waitForClient()
 		c.handle(s)
@@ -216,6 +227,9 @@ func (c *conn) processData(f *http2.DataFrame) error {
 	}
 	if len(data) == 0 && !s.receivedAll {
 		return c.uselessFrame()
+	}
+	if s.isCarrier() { // the limits apply to each of its calls
+		return s.carrier.receive(data)
 	}
 	if !c.mayReceive(s.urgent) {
 		c.server.metrics.refused.Inc()
@@ -381,15 +395,26 @@ func (s *stream) resetCode(err error) http2.ErrCode {
 
 // resetCall ends a call with a RST_STREAM frame. c.mu is held.
 func (c *conn) resetCall(s *stream, code http2.ErrCode) {
-	c.out.resetStream(s.id, code)
+	if s.isCarried() {
+		s.carrier.sendReset(s, code)
+	} else {
+		c.out.resetStream(s.id, code)
+	}
 	c.closeCall(s)
 }
 
 // closeCall removes a call. c.mu is held.
 func (c *conn) closeCall(s *stream) {
 	s.closed = true
-	delete(c.calls, s.id)
-	c.closed.add(s.id, !s.receivedAll)
+	if s.isCarrier() {
+		s.carrier.close()
+	}
+	if s.isCarried() {
+		s.carrier.remove(s)
+	} else {
+		delete(c.calls, s.id)
+		c.closed.add(s.id, !s.receivedAll)
+	}
 	if s.handling {
 		// The call counts as abandoned until its handler returns.
 		s.abandoned = true

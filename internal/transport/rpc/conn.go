@@ -75,6 +75,7 @@ type conn struct {
 	// Guarded by mu.
 	out           output
 	calls         map[uint32]*stream
+	carrier       *carrier // nil without a call stream
 	abandoned     int
 	lastID        uint32 // highest ID of the client's streams
 	closed        closedStreams

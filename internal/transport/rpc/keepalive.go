@@ -174,7 +174,7 @@ func (c *conn) endUnread(now time.Duration) {
 		return
 	}
 	for _, s := range c.calls {
-		if s.method.unary != nil && len(s.sending) > 0 && s.sendWindow <= 0 {
+		if s.mustBeRead() && len(s.sending) > 0 && s.sendWindow <= 0 {
 			c.resetCall(s, http2.ErrCodeEnhanceYourCalm)
 		}
 	}
@@ -238,6 +238,9 @@ func (c *conn) startShutdown(why string) {
 // finishShutdown refuses further calls.
 func (c *conn) finishShutdown() {
 	c.final = true
+	if c.carrier != nil {
+		c.carrier.draining = true
+	}
 	c.out.goAway(c.lastID, http2.ErrCodeNo, "")
 	if len(c.calls) == 0 {
 		c.close()

@@ -129,6 +129,9 @@ func (s *stream) countPending() {
 	if s.piecesHeld > 0 {
 		bytes = max(bytes, largeBytes) + s.piecesHeld
 	}
+	if s.isCarrier() && s.carrier.out != nil {
+		bytes += cap(s.carrier.out.b)
+	}
 	s.c.out.pending += bytes - s.pendingBytes
 	s.pendingBytes = bytes
 	s.c.report()

@@ -160,6 +160,10 @@ func (o *output) metadata(md metadata.MD) {
 // accept its size; then the call has ended. c.mu is held.
 func (c *conn) sendHeader(s *stream) bool {
 	s.headerSent = true
+	if s.isCarried() {
+		s.carrier.sendHeader(s)
+		return true
+	}
 	if len(s.header) > 0 && !c.out.fits(s.header, 0) {
 		c.resetCall(s, http2.ErrCodeInternal)
 		return false
@@ -186,6 +190,11 @@ func (c *conn) sendTrailer(s *stream) {
 		return
 	}
 	if !s.headerSent && len(s.header) > 0 && !c.sendHeader(s) {
+		return
+	}
+	if s.isCarried() {
+		s.carrier.sendStatus(s, s.status)
+		c.closeCall(s)
 		return
 	}
 	details, message := statusDetails(s.status), ""
@@ -272,8 +281,7 @@ func (c *conn) send(s *stream, message []byte, buf *buffer) {
 		buf.free()
 		return
 	}
-	if len(message) <= min(frameBytesMax, c.out.window, s.sendWindow) && len(c.out.ready) < readyMax {
-		c.dataFrame(s, message)
+	if c.sendAtOnce(s, message) {
 		buf.free()
 		return
 	}
@@ -289,13 +297,30 @@ func (c *conn) send(s *stream, message []byte, buf *buffer) {
 		buf.b = append(buf.b, message...)
 		message = buf.b
 	}
+	c.sendLater(s, message, buf)
+	c.sendQueued()
+}
+
+// sendAtOnce copies a small message to the output, and reports whether there was room for it. c.mu is held.
+func (c *conn) sendAtOnce(s *stream, message []byte) bool {
+	if s.isCarried() {
+		return s.carrier.sendAtOnce(s, message)
+	}
+	fits := len(message) <= min(frameBytesMax, c.out.window, s.sendWindow) && len(c.out.ready) < readyMax
+	if fits {
+		c.dataFrame(s, message)
+	}
+	return fits
+}
+
+// sendLater makes a message in buf pending. c.mu is held.
+func (c *conn) sendLater(s *stream, message []byte, buf *buffer) {
 	s.sending, s.sendingBuffer = message, buf
 	s.countPending()
-	if s.method.unary != nil {
+	if s.mustBeRead() {
 		c.watchProgress()
 	}
 	c.queue(s)
-	c.sendQueued()
 }
 
 // watchProgress makes tick check that the client reads, because the response of a unary
@@ -327,6 +352,10 @@ func (c *conn) queue(s *stream) {
 		return
 	}
 	s.queued = true
+	if s.isCarried() {
+		s.carrier.waiting = append(s.carrier.waiting, s)
+		return
+	}
 	if c.out.last == nil {
 		c.out.first = s
 	} else {
@@ -353,16 +382,24 @@ func (c *conn) sendQueued() {
 		if c.out.progress += n; c.out.progress >= progressBytes {
 			c.out.progress, c.out.progressAt = 0, time.Since(c.opened)
 		}
-		if s.sending = s.sending[n:]; len(s.sending) > 0 {
-			c.queue(s)
-			continue
-		}
-		s.dropSending()
-		if s.answered {
-			c.sendTrailer(s)
-		} else {
-			s.wake()
-		}
+		c.advance(s, n)
+	}
+}
+
+// advance continues a stream after n bytes of its pending message were sent. c.mu is held.
+func (c *conn) advance(s *stream, n int) {
+	if s.sending = s.sending[n:]; len(s.sending) > 0 {
+		c.queue(s)
+		return
+	}
+	s.dropSending()
+	switch {
+	case s.answered:
+		c.sendTrailer(s)
+	case s.isCarrier():
+		s.carrier.seal()
+	default:
+		s.wake()
 	}
 }
 
@@ -371,7 +408,7 @@ func (s *stream) dropSending() {
 	if s.sendingBuffer == nil {
 		return
 	}
-	if s.method.unary != nil {
+	if s.mustBeRead() {
 		s.c.out.responses--
 	}
 	s.sendingBuffer.free()
@@ -383,6 +420,10 @@ func (s *stream) dropSending() {
 // worker writes what the socket does not accept at once.
 func (c *conn) flush() {
 	c.mu.Lock()
+	if c.carrier != nil {
+		c.carrier.seal()
+		c.sendQueued()
+	}
 	for !c.out.writing && c.canWrite() {
 		c.out.writing = true
 		if c.socket == nil {

@@ -354,9 +354,11 @@ func (s *Server) HasCall(matches func(method string, responding bool) bool) bool
 func (c *conn) hasCall(matches func(method string, responding bool) bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, call := range c.calls {
-		if matches(call.path, call.headerSent) {
-			return true
+	for _, calls := range []map[uint32]*stream{c.calls, c.carried()} {
+		for _, call := range calls {
+			if !call.isCarrier() && matches(call.path, call.headerSent) {
+				return true
+			}
 		}
 	}
 	return false

@@ -23,6 +23,9 @@ type stream struct {
 	deadline  time.Time // zero: none
 	urgent    bool      // see Options.UrgentMethods
 
+	carrier *carrier    // set for a call stream, and for the calls that it carries
+	defined *definition // set for a carried call, whose id is its number in the carrier
+
 	ending ending
 	kept   any     // see Keep
 	caller *caller // see Caller
@@ -84,6 +87,9 @@ func (s *stream) wake() {
 		s.cond.toSend.Broadcast()
 	}
 }
+
+// mustBeRead reports whether the client has to read the stream's messages within Options.WriteTimeout.
+func (s *stream) mustBeRead() bool { return s.method.unary != nil || s.isCarrier() }
 
 // lengthMatches reports whether the body agrees with the content length so far. c.mu is
 // held.

@@ -97,6 +97,12 @@ func (f Files) attach(cfg *clientv3.Config, names []string, parse func(pemfile.F
 	return nil
 }
 
+// IsOption reports whether a dial option is the one in which this package keeps the files of a configuration.
+func IsOption(o grpc.DialOption) bool {
+	_, is := o.(*option)
+	return is
+}
+
 // optionOf returns nil if cfg has no files.
 func optionOf(cfg clientv3.Config) *option {
 	for _, candidate := range cfg.DialOptions {
