@@ -133,6 +133,23 @@ func TestCallStream_IsNotUsedWithTheApplicationsDialOptions(t *testing.T) {
 	requireUnaryCalls(t, c, streams, 3)
 }
 
+func TestCallStream_KeepsTheRotationIfServersDeclineIt(t *testing.T) {
+	t.Parallel()
+	member := kvorumtest.Start(t, 1, "--max-concurrent-streams=1000").Endpoints()[0]
+	one, streamsOfOne := countStreams(t, member)
+	other, streamsOfOther := countStreams(t, member)
+	c := newClient(t, client.Config{Endpoints: []string{one, other}})
+	wait.For(t, "both endpoints receive unary calls", func() bool {
+		before, beforeOther := streamsOfOne.Load(), streamsOfOther.Load()
+		for range burstCalls {
+			if _, err := c.Get(t.Context(), "/key"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return min(streamsOfOne.Load()-before, streamsOfOther.Load()-beforeOther) > burstCalls/3
+	})
+}
+
 func requireUnaryCalls(t *testing.T, c *client.Client, streams *atomic.Int64, bursts int) {
 	for range bursts {
 		if got := streamsOfBurst(t, c, streams); got < burstCalls/2 { // the relay may not have counted the last ones yet

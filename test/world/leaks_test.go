@@ -86,6 +86,8 @@ func (w *world) allowance(resource string) int {
 		return 0
 	case kind == "health monitors": // one for each endpoint with a pending call
 		return len(memberNames)
+	case kind == "call streams' goroutines": // three for each endpoint that has been busy
+		return 3 * len(memberNames)
 	case (kind == "connections" || kind == "counted connections") && w.exempts("a few leaked connections", !w.Strict):
 		return 2
 	case kind == "goroutines" && w.exempts("a few leaked goroutines", !w.Strict):
@@ -245,6 +247,8 @@ func (u usage) addProcess(m *machine, stacks []stack) {
 			u["connections of "+owner] -= count
 		case slices.Contains(s.functions, "internal/connect/failover.(*Pool).monitor"):
 			u["health monitors of "+owner] += count
+		case slices.ContainsFunc(s.functions, func(f string) bool { return strings.HasPrefix(f, "internal/connect/callstream.(*Stream).Run") }):
+			u["call streams' goroutines of "+owner] += count
 		default:
 			u["goroutines of "+owner] += count
 			u["goroutines of "+owner+detailMark+inner+" from "+outer] += count
