@@ -114,7 +114,8 @@ func (c *call) encodeMethod(ctx context.Context, path string, more metadata.MD) 
 	encoded, count := make([]byte, 0, 512), 0
 	for _, name := range names {
 		for _, value := range md[name] {
-			if count++; !isPlainName(name) || !isPrintable(value) {
+			count++
+			if !isPlainName(name) || !isPrintable(value) {
 				return false
 			}
 			encoded = callwire.AppendField(encoded, name, value)

@@ -297,7 +297,8 @@ func TestStream_DrainsInAGracefulStop(t *testing.T) {
 		if err := <-result; err != nil {
 			t.Errorf("a call before the stop: %v", err)
 		}
-		if p.server.GracefulStop(); time.Since(began) > 0 {
+		p.server.GracefulStop()
+		if time.Since(began) > 0 {
 			t.Errorf("the stop took %v", time.Since(began))
 		}
 	})

@@ -143,7 +143,8 @@ func (b *links) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 
 // pickLocked returns the link of a call, and the headers that it adds. It requires the locks of both the pool and the balancer.
 func (b *links) pickLocked(c *call, method string) (l *link, headers metadata.MD, err error) {
-	if l, c.picked = c.picked, nil; l == nil || l.unusable != nil {
+	l, c.picked = c.picked, nil
+	if l == nil || l.unusable != nil {
 		if l, err = b.chooseLocked(c); err != nil {
 			return nil, nil, err
 		}

@@ -105,7 +105,8 @@ func encodeFields(md metadata.MD) (body []byte) {
 func (k *carrier) seal() {
 	s, c := k.stream, k.stream.c
 	for len(s.sending) == 0 && !s.closed {
-		if k.fill(); k.out == nil {
+		k.fill()
+		if k.out == nil {
 			if (k.draining || s.receivedAll) && len(k.calls) == 0 {
 				c.fail(s, nil)
 			}
@@ -129,7 +130,8 @@ func (k *carrier) fill() {
 	for limit := k.unsent() + fillBytes; len(k.waiting) > 0 && k.unsent() < limit; {
 		s := k.waiting[0]
 		k.waiting[0], k.waiting = nil, k.waiting[1:]
-		if s.queued = false; s.closed {
+		s.queued = false
+		if s.closed {
 			continue
 		}
 		n := min(len(s.sending), partBytesMax)
