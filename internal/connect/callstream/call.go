@@ -191,7 +191,8 @@ func (c *call) result(out any, options []grpc.CallOption, server *peer.Peer) err
 		return errResponseSize
 	}
 	var err error
-	if response := c.response[prefixBytes:]; c.codec != nil {
+	response := c.response[prefixBytes:]
+	if c.codec != nil {
 		err = c.codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(response)}, out)
 	} else {
 		err = proto.Unmarshal(response, out.(proto.Message))
