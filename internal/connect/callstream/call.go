@@ -114,7 +114,8 @@ func (c *call) encodeMethod(ctx context.Context, path string, more metadata.MD) 
 	encoded, count := make([]byte, 0, 512), 0
 	for _, name := range names {
 		for _, value := range md[name] {
-			if count++; !isPlainName(name) || !isPrintable(value) {
+			count++
+			if !isPlainName(name) || !isPrintable(value) {
 				return false
 			}
 			encoded = callwire.AppendField(encoded, name, value)
@@ -190,7 +191,8 @@ func (c *call) result(out any, options []grpc.CallOption, server *peer.Peer) err
 		return errResponseSize
 	}
 	var err error
-	if response := c.response[prefixBytes:]; c.codec != nil {
+	response := c.response[prefixBytes:]
+	if c.codec != nil {
 		err = c.codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(response)}, out)
 	} else {
 		err = proto.Unmarshal(response, out.(proto.Message))
