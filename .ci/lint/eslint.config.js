@@ -10,7 +10,6 @@ export default [
     files: ['**/*.{js,jsx,mjs,cjs}'],
     languageOptions: { globals: globals.browser, parserOptions: { ecmaFeatures: { jsx: true } } },
     plugins: { react },
-    settings: { react: { pragma: 'h', fragment: 'Fragment' } },
     rules: {
       ...js.configs.recommended.rules,
       eqeqeq: ['error', 'smart'],
@@ -19,9 +18,7 @@ export default [
       'no-var': 'error',
       'prefer-const': 'error',
       'react/jsx-no-undef': 'error',
-      'react/jsx-uses-react': 'error',
       'react/jsx-uses-vars': 'error',
-      'react/react-in-jsx-scope': 'error',
 
       // Keys and values are hostile input, and must never become HTML.
       'react/no-danger': 'error',

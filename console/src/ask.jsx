@@ -1,31 +1,31 @@
 import { Dialog, notify } from './parts.jsx';
-import { h, useState } from './preact.js';
+import { useState } from './preact.js';
 import { explain } from './server.js';
 
 /**
  * A dialog that asks, writes and reports. write(fields) makes the change and returns the message for the page;
- * if it fails, the dialog stays and says why. remove does the same for a button "Delete", and note stands beside
- * the buttons. A dialog that stays is not closed: another one follows.
+ * if it fails, the dialog stays and says why. remove adds a button "Delete", which opens another dialog, and note
+ * stands beside the buttons. A dialog that stays is not closed after it has written.
  */
 export function Ask({ title, action, danger, disabled, write, remove, note, stays, close, wide, children }) {
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
-  const run = change => async e => {
+  const submit = async e => {
     e.preventDefault();
     setBusy(true);
     setError('');
     try {
-      const said = await change(e.target.elements);
+      const said = await write(e.target.elements);
       if (!stays) close();
       if (said) notify(said);
     } catch (failure) {
       setError(failure.uncertain ? failure.message : explain(failure));
-      setBusy(false);
     }
+    setBusy(false);
   };
   return (
     <Dialog title={title} close={close} wide={wide}>
-      <form class="sheet-form" onSubmit={run(write)}>
+      <form class="sheet-form" onSubmit={submit}>
         {children}
         <p class="error" role="alert">
           {error}
@@ -34,8 +34,8 @@ export function Ask({ title, action, danger, disabled, write, remove, note, stay
           {note && <small>{note}</small>}
           {remove && (
             <>
-              <button type="button" class="danger" disabled={busy} onClick={run(remove)}>
-                Delete
+              <button type="button" class="danger" disabled={busy} onClick={remove}>
+                Delete …
               </button>
               <span class="grow" />
             </>

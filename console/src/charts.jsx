@@ -2,7 +2,7 @@
 // or use the arrow keys, and the figures become those of that moment.
 
 import { clock, duration, milliseconds, rounded } from './format.js';
-import { Fragment, h, useLayoutEffect, useMemo, useRef, useState } from './preact.js';
+import { useLayoutEffect, useMemo, useRef, useState } from './preact.js';
 
 const WIDTH = 900;
 const HEIGHT = 44;

@@ -3,7 +3,7 @@
 import { diff, diffWords } from './diff.js';
 import { count, number } from './format.js';
 import { Text } from './parts.jsx';
-import { h, useMemo, useState } from './preact.js';
+import { useMemo, useState } from './preact.js';
 import { comparable } from './value.js';
 
 const ROWS_MAX = 2000;

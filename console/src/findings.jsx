@@ -1,8 +1,8 @@
 // Findings are the problems that "kvorum doctor" prints. The server decides what is a problem, and how urgent it is.
 
-import { count } from './format.js';
+import { count, kvorum } from './format.js';
 import { Command, Since, Text } from './parts.jsx';
-import { Fragment, h, useState } from './preact.js';
+import { useState } from './preact.js';
 
 /**
  * @typedef {object} Finding
@@ -25,6 +25,15 @@ export const needsAttention = finding => finding.level !== 'hint' || !!finding.a
 
 /** @param {Finding} finding */
 const appearanceOf = finding => (finding.level === 'bad' ? 'bad' : needsAttention(finding) ? 'warn' : 'advice');
+
+/** A plain command of kvorum that connects to the cluster, and names no member. */
+const clientCommand = new RegExp(
+  '^kvorum (?!.*--endpoints)(?=(?:alarm|backup now|compact|defrag|lease|machines|member|queues|quota|release|role|' +
+    'services|top|user)\\b)([^#|;&\\n]*)$',
+);
+
+/** @param {string} command */
+const withEndpoint = command => command.replace(clientCommand, (_, rest) => kvorum(rest));
 
 /** @param {{ list: Finding[], label: string }} props */
 export function Findings({ list, label }) {
@@ -69,7 +78,7 @@ function Row({ finding }) {
       </div>
       <div class="remedy">
         {finding.commands.map(command => (
-          <Command command={command} />
+          <Command command={withEndpoint(command)} />
         ))}
       </div>
     </li>

@@ -1,7 +1,7 @@
 // A list of any length: only the rows in view exist, and their pages are
 // loaded when they come near.
 
-import { h, useEffect, useLayoutEffect, useReducer, useRef, useState } from './preact.js';
+import { useEffect, useLayoutEffect, useReducer, useRef, useState } from './preact.js';
 
 const PAGE = 200;
 const PAGES_MAX = 20; // rows of a page, and pages that are kept

@@ -1,8 +1,8 @@
 import { clock, count } from './format.js';
-import { list } from './store.js';
+import { listFrom } from './store.js';
 import { addressOf, PageBar, PageTabs } from './navigation.jsx';
 import { attempt, Dialog, favicon, Icon, Item, Items, Mark, Menu, Message, Text } from './parts.jsx';
-import { Fragment, h, render, useEffect, useState } from './preact.js';
+import { render, useEffect, useState } from './preact.js';
 import { link, useChords, useRoute, useShortcuts } from './route.js';
 import { isReadOnly, poll, signOut, useShared } from './server.js';
 import { setTheme, theme, themes } from './theme.js';
@@ -233,7 +233,10 @@ function Find({ from, close }) {
     } else if (e.key === 'Tab' && !e.shiftKey && found[selected]?.path) {
       e.preventDefault();
       setText(found[selected].name);
-    } else if (e.key === 'Enter') run(found[selected] ?? (path && { to: link('keys', text) }));
+    } else if (e.key === 'Enter') {
+      e.preventDefault(); // the key would otherwise press the button that regains the focus
+      run(found[selected] ?? (path && { to: link('keys', text) }));
+    }
   };
   return (
     <Dialog title="Find" close={close}>
@@ -286,12 +289,9 @@ function Find({ from, close }) {
 
 /** Up to nine keys and folders that begin with a text, in the folder of its last slash. */
 async function complete(text) {
-  const end = text.lastIndexOf('/') + 1;
-  const folder = text.slice(0, end);
-  const name = text.slice(end);
-  const page = await list(folder, 0, 1000);
-  return page.entries
-    .filter(e => e.key !== folder && e.name.startsWith(name))
+  const folder = text.slice(0, text.lastIndexOf('/') + 1);
+  return (await listFrom(folder, text, 10))
+    .filter(e => e.key !== folder)
     .slice(0, 9)
     .map(e => ({
       name: e.key,

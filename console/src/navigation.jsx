@@ -1,7 +1,7 @@
 // The links to the pages: a bar of groups on wide screens, and tabs with a menu on narrow ones.
 
 import { Icon, Item, Items, Menu } from './parts.jsx';
-import { Fragment, h } from './preact.js';
+import { Fragment } from './preact.js';
 import { link } from './route.js';
 
 /**

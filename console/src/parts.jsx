@@ -3,7 +3,7 @@
 import { reveal } from './bytes.js';
 import { ago, dateAndClock, inWords, since } from './format.js';
 import { highlight, layout } from './json.js';
-import { Fragment, h, useEffect, useLayoutEffect, useReducer, useRef, useState } from './preact.js';
+import { useEffect, useLayoutEffect, useReducer, useRef, useState } from './preact.js';
 import { kubernetes } from './protobuf.js';
 import { explain, shared } from './server.js';
 import { formOf, hexRows } from './value.js';
@@ -229,8 +229,11 @@ export function Message() {
 
 // ---- Dialogs and menus are the browser's own: they bring focus, Escape and the backdrop
 
+let dialogs = 0;
+
 /** Without close, the dialog stays until its component is removed. */
 export function Dialog({ title, close, wide, children }) {
+  const [titleId] = useState(() => `dialog-${++dialogs}`);
   const dialog = useRef();
   const mounted = useRef(true);
   useLayoutEffect(() => {
@@ -252,13 +255,13 @@ export function Dialog({ title, close, wide, children }) {
     <dialog
       ref={dialog}
       class={wide ? 'wide' : ''}
-      aria-labelledby="dialog-title"
+      aria-labelledby={titleId}
       onClose={closed}
       onPointerDown={e => e.target === dialog.current && close?.()}
     >
       <div class="sheet">
         <header>
-          <h2 id="dialog-title" tabindex="-1">
+          <h2 id={titleId} tabindex="-1">
             {title}
           </h2>
           {close && (

@@ -9,7 +9,7 @@ import { transact } from './store.js';
  * @typedef {{ keys: number, txn: { compare: { key: string, range_end?: string }[] } }} Step
  * @typedef {{ keys: number, conflicts: number, owned: number, later: number, warnings: string[], changes: Change[],
  *   leases: object[], steps: Step[], revision: number, prefix?: string, staged?: string[],
- *   partly_staged?: boolean, invalid?: boolean }} Plan
+ *   partly_staged?: boolean, invalid?: boolean, deletions?: number }} Plan
  * @typedef {{ progress?: (done: number, total: number) => void, signal?: AbortSignal }} Options
  * @typedef {{ keys: number, revisions: number[], error?: Error }} Outcome
  */

@@ -38,6 +38,12 @@ export function replace(...to) {
   dispatchEvent(new HashChangeEvent('hashchange'));
 }
 
+/** Sets parameters of the address, and keeps the others. An empty value removes a parameter. */
+export function setParameters(changes) {
+  const { page, key, isFolder, query } = currentRoute();
+  replace(page === 'keys' && !isFolder ? 'key' : page, key, { ...Object.fromEntries(query), ...changes });
+}
+
 // The hooks below add their listeners while the page is rendered. An ordinary effect runs a frame later, and would
 // miss a click or a key in between.
 
@@ -49,6 +55,23 @@ export function useRoute() {
     return () => removeEventListener('hashchange', update);
   }, []);
   return route;
+}
+
+/** The text of a field that shows a value. It follows that value only when the value changes. */
+export function useTyped(value) {
+  const [text, setText] = useState(value);
+  useLayoutEffect(() => setText(value), [value]);
+  return [text, setText];
+}
+
+/** Like useState for a parameter of the address. The setter takes other parameters that change with it. */
+export function useParameter(name) {
+  const [text, setText] = useTyped(useRoute().query.get(name) ?? '');
+  const set = (typed, others) => {
+    setText(typed);
+    setParameters({ ...others, [name]: typed });
+  };
+  return [text, set];
 }
 
 const isField = element => /^(INPUT|TEXTAREA|SELECT)$/.test(element.tagName) || element.isContentEditable;

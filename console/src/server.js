@@ -1,6 +1,6 @@
 // Requests to the member that serves this page, and the state that all pages share.
 
-import { toBase64 } from './bytes.js';
+import { endOf, toBase64 } from './bytes.js';
 import { useEffect, useReducer, useRef, useState } from './preact.js';
 
 const TIMEOUT_MS = 15e3;
@@ -68,16 +68,7 @@ export async function send(path, { method, body, signal = AbortSignal.timeout(TI
     error.grants,
   );
   failure.field = error.field; // the invalid parameter
-  if (isSignedOut(failure))
-    setShared({
-      session: {
-        ...shared.session,
-        auth: true,
-        user: '',
-        over: shared.session?.over || !!shared.session?.user,
-        last: shared.session?.user || shared.session?.last,
-      },
-    });
+  if (isSignedOut(failure)) endSession();
   throw failure;
 }
 
@@ -169,7 +160,7 @@ export const isRecent = revision => revision > settled;
 export async function poll() {
   clearTimeout(timer);
   try {
-    if (!shared.session) await loadSession();
+    await followSession();
     if (!shared.session.auth || shared.session.user) {
       const cluster = await api('cluster');
       cluster.name ??= 'kvorum';
@@ -190,11 +181,39 @@ addEventListener('visibilitychange', () => !document.hidden && poll());
 
 // ---- Sessions and rights. The server decides; the console only disables what would be refused.
 
+function endSession() {
+  const { user, over, last } = shared.session ?? {};
+  setShared({ session: { ...shared.session, auth: true, user: '', over: over || !!user, last: user || last } });
+}
+
+/** If a role cannot be read, the session gets no revision, so that the next poll tries again. */
 async function loadSession(session) {
-  session ??= await api('session');
-  // root may do everything
-  const roles = session.auth && session.user ? session.roles.filter(role => role !== 'root') : [];
-  setShared({ session, rights: (await Promise.all(roles.map(role => rightsOf(role).catch(() => [])))).flat() });
+  const before = shared.session;
+  const roles = session.auth && session.user && !session.roles.includes('root') ? session.roles : [];
+  const loaded = await Promise.allSettled(roles.map(rightsOf));
+  if (shared.session?.user !== before?.user) return; // a login or its end was faster
+  const isComplete = loaded.every(({ reason }) => !reason?.uncertain);
+  const keepsRights = !isComplete && before?.user === session.user;
+  setShared({
+    session: { ...session, auth_revision: isComplete ? session.auth_revision : -1 },
+    rights: keepsRights ? shared.rights : loaded.flatMap(({ value }) => value ?? []),
+  });
+}
+
+let reloading = null;
+
+/** Notices that a session has ended, that permissions have changed, or that authentication was switched. */
+async function followSession() {
+  const known = shared.session;
+  const session = await api('session');
+  if (shared.session !== known) return;
+  if (!known) return loadSession(session);
+  if (session.auth && !session.user) {
+    if (known.user || !known.auth) endSession();
+  } else if (['auth', 'user', 'auth_revision'].some(name => session[name] !== known[name])) {
+    // Reading roles needs a quorum, for which the poll must not wait.
+    reloading ??= loadSession(session).finally(() => (reloading = null));
+  }
 }
 
 /** The rights of a role: {read, write, from, to}. The bounds have one character for each byte. */
@@ -228,11 +247,20 @@ export const covers = ({ from, to }, key) => {
 export const isAdmin = () => !shared.session?.auth || !!shared.session.roles?.includes('root');
 export const isReadOnly = () => shared.session?.console === 'readonly';
 export const mayWrite = key => !isReadOnly() && (isAdmin() || shared.rights.some(r => r.write && covers(r, key)));
+export const mayBackUp = () => isAdmin() || !!shared.session.roles?.includes('system:backup');
+
+/** Whether the user may write any key with a prefix. */
+export function mayWriteBelow(prefix) {
+  const [start, end] = [atob(toBase64(prefix)), atob(endOf(prefix))];
+  const overlaps = r => covers(r, prefix) || (r.from >= start && (end === '\0' || r.from < end));
+  return !isReadOnly() && (isAdmin() || shared.rights.some(r => r.write && overlaps(r)));
+}
 export const mayManage = () => !isReadOnly() && isAdmin();
 
 /** An error in words, with what it means for the change that caused it. */
 export function explain(error) {
   const user = shared.session?.user;
+  if (error instanceof TypeError || error instanceof ReferenceError) console.error(error); // a bug of the console
   if (error.denied) return `${user || 'This user'} does not have permission to do this. Nothing was changed.`;
   if (/space exceeded/.test(error.message))
     return 'The store is out of space: nothing was changed. Deletions still work.';

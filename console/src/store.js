@@ -38,25 +38,43 @@ export const positionOf = (prefix, key, revision, hide) =>
     .then(listed)
     .then(page => (page.entries[0]?.key === key ? page.index : -1));
 
+/** The first keys and folders of a level that begin with a text. */
+export async function listFrom(prefix, text, limit) {
+  const { index } = await api('ls', { prefix, around: text, limit: 1 });
+  const page = await list(prefix, index, limit);
+  return page.entries.filter(e => e.key.startsWith(text));
+}
+
 /** All keys below a prefix, with the beginnings of their values. */
 export const listDeep = (prefix, offset, limit, revision, hide) =>
   api('keys', { prefix, offset, limit, revision, preview: 160, hide_internal: hide }).then(listed);
 
 export const search = (prefix, text, after) =>
-  api('search', { prefix, text, after, limit: 200, hide_internal: true }).then(page => ({
+  api('search', { prefix, text, ignore_case: true, after, limit: 200, hide_internal: true }).then(page => ({
     ...listed(page),
     next: field(page, 'next'),
   }));
 
 /** The versions of a key, newest first. */
-export const history = (key, limit = 50, before) =>
-  api('history', { key, limit, before }).then(page => ({ ...page, versions: page.versions.map(version) }));
+export async function history(key, limit = 50, before) {
+  const versions = [];
+  for (;;) {
+    const page = await api('history', { key, limit: Math.min(limit - versions.length, 1000), before });
+    versions.push(...page.versions.map(version));
+    if (!page.more || versions.length >= limit) return { ...page, versions };
+    before = versions.at(-1).revision;
+  }
+}
 
 /** Whether a version is the end of its key. */
 export const isGone = version => version.type === 'deleted' || version.type === 'expired';
 
 const changes = page => page.changes.map(version);
-export const deleted = prefix => api('deleted', { prefix, limit: 200, hide_internal: true }).then(changes);
+export const deleted = (prefix, text, offset, limit) =>
+  api('deleted', { prefix, text, offset, limit, hide_internal: true }).then(page => ({
+    ...page,
+    changes: changes(page),
+  }));
 export const rare = (limit = 20) => api('rare', { limit }).then(changes);
 
 export const revisionAt = time => api('revision', { at: time }).then(r => r.revision);
@@ -74,7 +92,6 @@ export const entry = kv =>
 
 /** Ids are decimal numbers in etcd's API and hexadecimal elsewhere. Those of leases have a sign. */
 export const hexadecimal = id => BigInt.asUintN(64, BigInt(id)).toString(16);
-export const leaseNumber = id => BigInt.asIntN(64, BigInt('0x' + id)).toString();
 export const memberNumber = id => BigInt('0x' + id).toString();
 
 /** The complete value of a key at a revision, or null if it did not exist. */

@@ -2,7 +2,7 @@
 
 import { number } from './format.js';
 import { Bar } from './parts.jsx';
-import { h, useEffect, useRef, useState } from './preact.js';
+import { useEffect, useRef, useState } from './preact.js';
 
 /** run(work) calls work({progress, signal}), where progress(done, total) counts keys. Closing the page stops it. */
 export function useTask() {

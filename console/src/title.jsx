@@ -1,7 +1,6 @@
 // The headings of pages, and what a page shows in place of data that it could not load.
 
 import { Command, Failure, Loading } from './parts.jsx';
-import { Fragment, h } from './preact.js';
 import { shared } from './server.js';
 
 /**

@@ -115,3 +115,76 @@ func TestAccess_ANewRoleHasOnlyTheChosenGrant(t *testing.T) {
 	}
 	p.seesNo("/kvorum/")
 }
+
+// editRow opens the dialog of a user or role.
+func (p *page) editRow(name string) {
+	p.t.Helper()
+	p.await("the row of "+name, fmt.Sprintf(`(e => !!e && (e.click(), true))([...document.querySelectorAll('tr')]
+		.find(row => row.cells[0].innerText === %s)?.querySelector('.do button'))`, quote(name)))
+}
+
+func TestAccess_EditsAndDeletesUsersAndRoles(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	enableAuth(t, cluster.Client())
+	p := open(t, cluster.Endpoints()[0], "#/access")
+	p.signIn("root")
+	p.click("New role")
+	p.fill("Name", "  ")
+	p.click("Create")
+	p.sees("Fill in “Name”.")
+	p.click("Cancel")
+
+	p.editRow("reader")
+	p.await("the list of permissions", "!!(document.querySelector('dialog select[name=kind]').value = 'READ')")
+	p.pick("Applies to", "Service")
+	p.fill("Service", "web/*")
+	p.click("Save")
+	p.sees("is not valid")
+	p.fill("Service", "web")
+	p.click("Save")
+	p.sees("read service web")
+
+	p.editRow("reader")
+	p.click("Delete …")
+	p.sees("These users lose its permissions immediately: kim.")
+	p.click("Delete")
+	p.sees("reader was deleted.")
+	p.editRow("kim")
+	p.click("Delete …")
+	p.sees("Delete the user kim?")
+	p.click("Delete")
+	p.sees("kim was deleted.")
+}
+
+func TestControls_FollowThePermissions(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1, "--backup-to="+t.TempDir())
+	put(t, cluster.Client(), "/config/colour", "blue")
+	enableAuth(t, cluster.Client(), "system:backup")
+	root, err := clientv3.New(clientv3.Config{Endpoints: cluster.Endpoints(), Username: "root", Password: "rootpw"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	p := open(t, cluster.Endpoints()[0], "#/backups")
+	p.signIn("kim")
+	p.click("Back up now")
+	p.sees("Saved and verified")
+
+	p.address("#/keys/config/colour")
+	p.sees("kim has read-only access")
+	p.cannotClick("New key")
+	readWrite := clientv3.PermissionType(clientv3.PermReadWrite)
+	if _, err := root.RoleGrantPermission(t.Context(), "reader", "/config/", "/config0", readWrite); err != nil {
+		t.Fatal(err)
+	}
+	p.click("Edit")
+	p.click("Cancel")
+
+	p.click("kim")
+	p.click("Sign out")
+	p.sees("With a client certificate")
+	if _, err := root.AuthDisable(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	p.sees("Recent changes")
+}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
@@ -103,6 +104,10 @@ func (p *page) listen(event any) {
 		if e.ExceptionDetails.Exception != nil {
 			problem += " " + e.ExceptionDetails.Exception.Description
 		}
+	case *log.EventEntryAdded:
+		if strings.Contains(e.Entry.Text, "Content Security Policy") {
+			problem = e.Entry.Text
+		}
 	case *runtime.EventConsoleAPICalled:
 		if e.Type == runtime.ConsoleAPICalledTypeError {
 			for _, a := range e.Args {
@@ -146,6 +151,12 @@ func (p *page) await(what, expression string) {
 		is, err := tryEval[bool](p, expression)
 		if is && err == nil {
 			return
+		}
+		p.mu.Lock()
+		failed := len(p.problems) > 0
+		p.mu.Unlock()
+		if failed {
+			p.t.Fatalf("the page has failed before %s", what)
 		}
 		if time.Now().After(end) {
 			shown, _ := tryEval[string](p, "document.body.innerText")

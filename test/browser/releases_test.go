@@ -86,6 +86,12 @@ func TestReleases_CompareAbortAndRollBack(t *testing.T) {
 	p.click("Cancel")
 	p.address("#/releases/shop/")
 	p.click("Abort")
+	p.sees("Abort release 4?")
+	// The first request arrives as if the dialog had been opened for an earlier rollout.
+	eval[any](p, `void (window.send = fetch, window.fetch = (url, o) => send(url.replace('release=4', 'release=3'), o))`)
+	p.click("Abort rollout")
+	p.sees("release 4 was not aborted")
+	eval[any](p, "void (window.fetch = send)")
 	p.click("Abort rollout")
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "aborted") {
 		t.Fatalf("the rollout has ended with %v", err)

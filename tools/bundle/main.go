@@ -85,6 +85,7 @@ func bundle(source string) api.BuildResult {
 		Target:            api.ESNext,
 		JSXFactory:        "h",
 		JSXFragment:       "Fragment",
+		Inject:            []string{"jsx.js"},
 		Loader:            map[string]api.Loader{".woff2": api.LoaderFile},
 		LegalComments:     api.LegalCommentsNone,
 		TsconfigRaw:       "{}",

@@ -1,9 +1,9 @@
 import { Ask } from '../ask.jsx';
 import { endOf, fromBase64, toBase64 } from '../bytes.js';
 import { count, kvorum } from '../format.js';
-import { Command, Failure, Level, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
-import { link } from '../route.js';
+import { Command, Failure, Level, Loading, Text } from '../parts.jsx';
+import { useState } from '../preact.js';
+import { link, setParameters, useTyped } from '../route.js';
 import { api, covers, isAdmin, mayManage, rightsOf, shared, signIn, useResult, v3 } from '../server.js';
 import { INTERNAL } from '../store.js';
 import { kinds, subjectOf } from '../subjects.js';
@@ -114,9 +114,17 @@ function Enable({ cluster, close }) {
 }
 
 export function Access({ route, cluster }) {
-  const { value, error, reload } = useResult(() => (cluster.auth ? load() : null), [cluster.auth]);
-  const [name, setName] = useState(route.query.get('user') ?? shared.session?.user);
-  const [typedKey, setKey] = useState(route.query.get('key'));
+  const { value, error, reload } = useResult(
+    () => (cluster.auth ? load() : null),
+    [cluster.auth, shared.session.user, shared.session.auth_revision],
+  );
+  const name = route.query.get('user') ?? shared.session?.user;
+  const setName = user => setParameters({ user });
+  const [typedKey, setTypedKey] = useTyped(route.query.get('key'));
+  const setKey = key => {
+    setTypedKey(key);
+    if (key) setParameters({ key }); // without the parameter, the field shows an example
+  };
   const [dialog, setDialog] = useState(null);
   if (!cluster.auth) {
     return (
@@ -140,7 +148,7 @@ export function Access({ route, cluster }) {
       </>
     );
   }
-  if (!value) return error && <Failure error={error} />;
+  if (!value) return error ? <Failure error={error} /> : <Loading />;
 
   const { users, roles, suspended } = value;
   const user = users.find(u => u.name === name) ?? users[0];
@@ -298,14 +306,22 @@ export function Access({ route, cluster }) {
         </section>
       </div>
       {dialog?.user && <UserForm user={dialog.user} roles={roles} close={close} />}
-      {dialog?.role && <RoleForm role={dialog.role} close={close} />}
+      {dialog?.role && <RoleForm role={dialog.role} users={users} close={close} />}
     </>
   );
 }
 
+/** The name in the form of a new user or role. */
+function nameIn(fields) {
+  const name = fields.name.value.trim();
+  if (!name) throw new Error('Fill in “Name”.');
+  return name;
+}
+
 function UserForm({ user, roles, close }) {
+  const [removing, setRemoving] = useState(false);
   const write = async fields => {
-    const name = user.name ?? fields.name.value.trim();
+    const name = user.name ?? nameIn(fields);
     const password = fields.password.value;
     if (!user.name) await v3('auth/user/add', { name, password });
     else if (password) await v3('auth/user/changepw', { name, password });
@@ -321,12 +337,19 @@ function UserForm({ user, roles, close }) {
     await v3('auth/user/delete', { name: user.name });
     return `${user.name} was deleted.`;
   };
+  if (removing) {
+    return (
+      <Ask key="remove" title={`Delete the user ${user.name}?`} action="Delete" danger write={remove} close={close}>
+        <p>Programs that log in as this user are rejected immediately. This cannot be undone.</p>
+      </Ask>
+    );
+  }
   return (
     <Ask
       title={user.name ?? 'New user'}
       close={close}
       write={write}
-      remove={user.name && user.name !== 'root' && remove}
+      remove={user.name && user.name !== 'root' && (() => setRemoving(true))}
       action={user.name ? 'Save' : 'Create'}
     >
       {!user.name && (
@@ -342,7 +365,7 @@ function UserForm({ user, roles, close }) {
       <fieldset>
         <legend>Roles</legend>
         {roles.map(r => (
-          <label class="check">
+          <label key={r.name} class="check">
             <input type="checkbox" name={`role ${r.name}`} defaultChecked={user.roles?.includes(r.name)} />
             {r.name}
           </label>
@@ -372,14 +395,24 @@ const bounds = ({ prefix, from, to }) =>
     ? { key: toBase64(from), range_end: toBase64(to) }
     : { key: prefix === '' ? 'AA==' : toBase64(prefix), range_end: endOf(prefix) };
 
-function RoleForm({ role, close }) {
+/** Rejects a subject that would cover other keys than intended. */
+async function checkSubject({ kind, label }, name) {
+  if (name !== name.trim()) throw new Error(`“${label}” begins or ends with a space.`);
+  if (kind !== 'service' && kind !== 'queue') return;
+  const { problem } = await api('syntax/name', { kind, name });
+  if (problem) throw new Error(`${label}: ${problem}.`);
+}
+
+function RoleForm({ role, users, close }) {
+  const [removing, setRemoving] = useState(false);
   const [removed, setRemoved] = useState(new Set());
   const [scope, setScope] = useState(scopes[0]);
   const write = async fields => {
-    const name = role.name ?? fields.name.value.trim();
+    const name = role.name ?? nameIn(fields);
     const [permType, subject] = [fields.kind.value, fields.subject?.value ?? ''];
     if (!permType && (subject || scope.whole)) throw new Error('Choose the permission to grant.');
     if (permType && !subject && !scope.whole) throw new Error(`Fill in “${scope.label}”, or choose “Everything”.`);
+    if (subject) await checkSubject(scope, subject);
     if (!role.name) await v3('auth/role/add', { name });
     for (const { from, to } of removed)
       await v3('auth/role/revoke', { role: name, key: btoa(from), range_end: btoa(to) });
@@ -391,12 +424,23 @@ function RoleForm({ role, close }) {
     await v3('auth/role/delete', { role: role.name });
     return `${role.name} was deleted.`;
   };
+  if (removing) {
+    const holders = users.filter(u => u.roles.includes(role.name)).map(u => u.name);
+    return (
+      <Ask key="remove" title={`Delete the role ${role.name}?`} action="Delete" danger write={remove} close={close}>
+        <p>
+          {holders.length ? `These users lose its permissions immediately: ${holders.join(', ')}.` : 'No user has it.'}{' '}
+          This cannot be undone.
+        </p>
+      </Ask>
+    );
+  }
   return (
     <Ask
       title={role.name ?? 'New role'}
       close={close}
       write={write}
-      remove={role.name && remove}
+      remove={role.name && (() => setRemoving(true))}
       action={role.name ? 'Save' : 'Create'}
     >
       {!role.name && (

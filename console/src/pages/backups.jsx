@@ -1,9 +1,9 @@
 import { bytesOf } from '../bytes.js';
-import { ago, bytes, dateAndClock, inWords, number } from '../format.js';
+import { ago, bytes, dateAndClock, inWords, kvorum, number } from '../format.js';
 import { Ago, attempt, Command, Dialog, download, Failure, Level, notify } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { link } from '../route.js';
-import { api, mayManage, now, poll, results, useResult } from '../server.js';
+import { api, isReadOnly, mayBackUp, now, poll, results, useResult } from '../server.js';
 import { Title } from '../title.jsx';
 
 // A backup reads and writes all data, however long that takes.
@@ -29,7 +29,7 @@ function Download() {
     setSize(null);
   };
   return (
-    <button type="button" disabled={!mayManage() || size !== null} onClick={save}>
+    <button type="button" disabled={isReadOnly() || !mayBackUp() || size !== null} onClick={save}>
       {size === null ? 'Download a snapshot' : `Downloading … ${bytes(size)}`}
     </button>
   );
@@ -37,7 +37,7 @@ function Download() {
 
 export function Backups({ cluster }) {
   const { last, damaged } = cluster.backup ?? {};
-  const { value, error, reload } = useResult(() => api('backups'), [last, damaged?.join()]);
+  const { value, error, reload } = useResult(() => api('backups'), [last, damaged?.join(), mayBackUp()]);
   const [busy, setBusy] = useState(null);
   const [checked, setChecked] = useState({});
   const [restoring, setRestoring] = useState(null);
@@ -70,7 +70,7 @@ export function Backups({ cluster }) {
         <section class="begin">
           <h2>Save the store to a file now:</h2>
           <Download />
-          <Command command="kvorum snapshot save backup.db" />
+          <Command command={kvorum('snapshot save backup.db')} />
           <h2>Save it every six hours, and all changes in between:</h2>
           <Command command="kvorum server --backup-to=/mnt/backups" />
           <p>
@@ -104,7 +104,7 @@ export function Backups({ cluster }) {
           Restore the newest state …
         </button>
         <Download />
-        <button type="button" disabled={!mayManage() || busy} onClick={save}>
+        <button type="button" disabled={isReadOnly() || !mayBackUp() || !!busy} onClick={save}>
           {busy === 'save' ? 'Backing up …' : 'Back up now'}
         </button>
       </Title>

@@ -1,11 +1,12 @@
 // Dialogs that create, delete and bring back keys.
 
 import { byteLength, fromBytes } from '../bytes.js';
+import { useConfirmation } from '../confirm.jsx';
 import { bytes, count, dateAndClock, kvorum, number, quote } from '../format.js';
 import { execute, loadPlan, syntaxProblem, undo } from '../plan.js';
 import { exists, INTERNAL, write } from '../store.js';
 import { Command, Dialog, notify, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { go, isFolder, link, parentOf } from '../route.js';
 import { explain, mayWrite, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
@@ -14,7 +15,7 @@ import { useOwner } from './released.jsx';
 import { Review, skippedByUndo } from './review.jsx';
 import { SaveOptions, usePlanSaving, useSaving } from './saving.jsx';
 
-let unsaved = ''; // the value of a key that was not created: it is there again the next time
+let unsaved = ''; // the typed value of a key that was not created: it is there again the next time
 
 export function NewKey({ folder, close }) {
   const [key, setKey] = useState(folder);
@@ -36,7 +37,7 @@ export function NewKey({ folder, close }) {
   };
   const choose = async e => {
     const [file] = e.target.files;
-    if (file) setValue((unsaved = fromBytes(new Uint8Array(await file.arrayBuffer()))));
+    if (file) setValue(fromBytes(new Uint8Array(await file.arrayBuffer())));
   };
   const save = async e => {
     e.preventDefault();
@@ -144,12 +145,13 @@ export function NewKey({ folder, close }) {
   );
 }
 
-const TYPED = 10; // more keys than this require that their number is typed
 const UNDO_MAX = 10_000; // keys
 
-/** Deletes keys that have not changed since they are listed here, or all keys below a folder. */
-export function Delete({ path, keys, close }) {
-  const [typed, setTyped] = useState('');
+/**
+ * Deletes keys that have not changed since they are listed here, or all keys below a folder. Afterwards it calls done,
+ * which by default opens the folder above.
+ */
+export function Delete({ path, keys, close, done = () => go('keys', parentOf(path)) }) {
   const [error, setError] = useState('');
   const task = useTask();
   const request = { operation: 'delete', ...(keys ? { keys } : { prefix: path }) };
@@ -157,19 +159,25 @@ export function Delete({ path, keys, close }) {
   const plan = below.value;
   const saving = usePlanSaving(request, plan);
   const { changes: entries = [], keys: total = 0, owned: leased = 0 } = plan ?? {};
-  const many = total > TYPED;
+  const [confirmed, confirmation] = useConfirmation(total);
   const one = keys?.length === 1;
   const name = one ? keys[0] : path;
   const owner = useOwner(name);
   const containsInternal = !keys && path !== INTERNAL && INTERNAL.startsWith(path); // the command del would delete them
   const run = async () => {
     setError('');
-    if (saving.folder) return task.run(() => saving.release(close));
+    if (saving.folder)
+      return task.run(() =>
+        saving.release(() => {
+          close();
+          if (keys && isFolder(path)) done();
+        }),
+      );
     try {
       const outcome = await task.run(options => execute(plan, options));
       const { error: ended } = outcome;
       close();
-      if (!ended) go('keys', keys && isFolder(path) ? path : parentOf(path));
+      if (!ended) done();
       const back = async () => {
         const restored = await undo(plan, outcome);
         notify(`Restored ${count(restored.keys, 'key')}${skippedByUndo(restored.skipped)}`);
@@ -204,12 +212,7 @@ export function Delete({ path, keys, close }) {
       </p>
       {containsInternal && <p>The keys of services, locks, queues and releases below {INTERNAL} are not deleted.</p>}
       <SaveOptions saving={saving} owner={owner} />
-      {many && (
-        <label>
-          To confirm, type the number of keys: {total}
-          <input value={typed} onInput={e => setTyped(e.target.value)} inputmode="numeric" autocomplete="off" />
-        </label>
-      )}
+      {confirmation}
       {(one || !keys) && !containsInternal && !saving.folder && (
         <Command command={kvorum(`del ${one ? '' : '--prefix '}${quote(name)}`)} />
       )}
@@ -224,13 +227,7 @@ export function Delete({ path, keys, close }) {
         <button
           type="button"
           class="danger first"
-          disabled={
-            task.busy ||
-            owner === undefined ||
-            !saving.ready ||
-            !total ||
-            (many && typed.replace(/\D/g, '') !== String(total))
-          }
+          disabled={task.busy || owner === undefined || !saving.ready || !total || !confirmed}
           onClick={run}
         >
           Delete

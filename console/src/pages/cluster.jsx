@@ -1,6 +1,7 @@
 import { Ask } from '../ask.jsx';
 import { Findings } from '../findings.jsx';
 import { bytes, inWords, kvorum, milliseconds, number } from '../format.js';
+import { useMore } from '../more.jsx';
 import { memberNumber } from '../store.js';
 import {
   Ago,
@@ -18,7 +19,7 @@ import {
   Since,
   works,
 } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useLayoutEffect, useState } from '../preact.js';
 import { replace } from '../route.js';
 import { events, mayManage, now, poll, useResult, v3 } from '../server.js';
 import { hostOf } from './overview.jsx';
@@ -33,18 +34,17 @@ const memberCall = (name, id) => v3(`cluster/member/${name}`, { ID: memberNumber
 export function Cluster({ route, cluster }) {
   const named = name => cluster.members.find(m => m.name === name);
   const { query } = route;
-  const [dialog, setDialog] = useState(
-    query.get('add') || query.get('replace')
-      ? { add: true, instead: query.get('replace') }
-      : query.get('remove')
-        ? { remove: named(query.get('remove')) }
-        : null,
-  );
+  const [dialog, setDialog] = useState(null);
+  useLayoutEffect(() => {
+    if (query.get('add') || query.get('replace')) setDialog({ add: true, instead: query.get('replace') });
+    else setDialog(query.get('remove') ? { remove: named(query.get('remove')) } : null);
+  }, [query.toString()]);
   const close = () => {
     setDialog(null);
     if (location.hash.includes('?')) replace('cluster');
   };
   const happened = useResult(events, [cluster.leader, cluster.members.length, cluster.answering]).value ?? [];
+  const [shownEvents, moreEvents] = useMore(happened, 30);
   const { voters, needed, tolerance } = cluster;
   const manages = mayManage();
   const here = cluster.member === cluster.leader;
@@ -168,7 +168,7 @@ export function Cluster({ route, cluster }) {
         <section class="events-of-cluster">
           <h2>Events</h2>
           <ul>
-            {happened.slice(0, 30).map(e => (
+            {shownEvents.map(e => (
               <li>
                 <Ago time={e.time} />
                 <b>{e.title}</b>
@@ -176,6 +176,7 @@ export function Cluster({ route, cluster }) {
               </li>
             ))}
           </ul>
+          {moreEvents}
         </section>
       )}
       {dialog?.add && <Add cluster={cluster} instead={dialog.instead} close={close} />}

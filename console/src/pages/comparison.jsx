@@ -3,7 +3,6 @@
 import { fromBase64 } from '../bytes.js';
 import { number } from '../format.js';
 import { Failure, Loading } from '../parts.jsx';
-import { h } from '../preact.js';
 import { Row as ChangeRow } from './review.jsx';
 
 /** @typedef {{ keys: number, changes: { name: string, from?: string, to?: string }[] }} Comparison */

@@ -2,7 +2,6 @@
 
 import { number } from '../format.js';
 import { Text } from '../parts.jsx';
-import { h } from '../preact.js';
 import { parseStage, stageInWords } from '../stages.js';
 
 /**

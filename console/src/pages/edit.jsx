@@ -6,7 +6,7 @@ import { isJson } from '../json.js';
 import { isOwnChange, write } from '../store.js';
 import { Empty, notify, Text } from '../parts.jsx';
 import { syntaxProblem } from '../plan.js';
-import { Fragment, h, useEffect, useState } from '../preact.js';
+import { useEffect, useState } from '../preact.js';
 import { go, link } from '../route.js';
 import { explain } from '../server.js';
 import { editable } from '../value.js';
@@ -27,8 +27,10 @@ addEventListener('beforeunload', e => {
 export function Edit({ name, entry, reload }) {
   const draft = drafts.get(name);
   const [base, setBase] = useState(draft?.base ?? entry);
-  const editor = editable(base?.value ?? '');
-  const [text, setText] = useState(draft?.text ?? editor?.text);
+  const stored = editable(base?.value ?? '');
+  const [text, setText] = useState(draft?.text ?? stored?.text);
+  // After a conflict with a binary value, the typed text replaces that value.
+  const editor = stored ?? (text === undefined ? null : editable(''));
   const [step, setStep] = useState('write');
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
@@ -246,10 +248,10 @@ const focusOnce = element => {
 };
 
 function Conflict({ base, mine, value, theirs, cancel, take }) {
-  const was = base ? editable(base.value).text : null;
-  const now = theirs ? (editable(theirs.value)?.text ?? theirs.value) : null;
+  const textOf = entry => (entry ? (editable(entry.value)?.text ?? entry.value) : null);
+  const [was, now] = [textOf(base), textOf(theirs)];
   const merged = merge(was, mine, now);
-  const impossible = merged.clash || !theirs || !base;
+  const impossible = merged.clash || !theirs || !base || !editable(theirs.value);
   return (
     <section class="pane edit conflict" aria-labelledby="conflict">
       <header>

@@ -3,9 +3,9 @@
 import { Ask } from '../ask.jsx';
 import { fromBytes } from '../bytes.js';
 import { count, kvorum, quote } from '../format.js';
-import { Command, Dialog, download, notify, Switch } from '../parts.jsx';
+import { Command, Dialog, download, Switch, Text } from '../parts.jsx';
 import { exportFolder, loadPlan } from '../plan.js';
-import { h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { go, isFolder } from '../route.js';
 import { listDeep } from '../store.js';
 import { Progress, useTask } from '../task.jsx';
@@ -20,19 +20,23 @@ export function Export({ folder, keys, revision, close }) {
   const task = useTask();
   const [format, setFormat] = useState('yaml');
   const [nested, setNested] = useState(false);
+  const [warnings, setWarnings] = useState([]);
+  const nests = nested && format !== 'env';
   const file = `${nameOf(folder)}.${format}`;
   const write = () =>
     task.run(async options => {
       const total = keys?.length ?? (await listDeep(folder, 0, 1, revision)).total;
-      const request = { prefix: folder, keys: keys ?? undefined, revision: revision || 0, format, nested };
+      const request = { prefix: folder, keys: keys ?? undefined, revision: revision || 0, format, nested: nests };
       const exported = await exportFolder(request, total, options);
       download(file, exported.parts);
-      const warnings = exported.warnings.map(text => `Warning: ${text.replace(/^(.{200}).+/, '$1…')}`);
-      return [`Exported ${count(exported.keys, 'key')}`, ...warnings].join('. ');
+      setWarnings(exported.warnings);
+      if (!exported.warnings.length) close();
+      return `Exported ${count(exported.keys, 'key')}`;
     });
+  const flags = `${nests ? ' --nested' : ''}${revision ? ` --at=${revision}` : ''}`;
   const title = `Export ${keys ? count(keys.length, 'key') : folder || 'all keys'}`;
   return (
-    <Ask title={title} action="Download" write={write} close={close}>
+    <Ask title={title} action="Download" write={write} stays close={close}>
       <Switch
         label="Format"
         value={format}
@@ -40,13 +44,24 @@ export function Export({ folder, keys, revision, close }) {
         options={[
           ['yaml', 'YAML'],
           ['json', 'JSON'],
+          ['env', '.env'],
         ]}
       />
       <label class="check">
-        <input type="checkbox" checked={nested} onChange={e => setNested(e.target.checked)} />
+        <input
+          type="checkbox"
+          checked={nests}
+          disabled={format === 'env'}
+          onChange={e => setNested(e.target.checked)}
+        />
         Nested mappings and lists, without a revision
       </label>
-      {!keys && <Command command={kvorum(`export ${quote(folder)} ${quote(file)}${nested ? ' --nested' : ''}`)} />}
+      {!keys && <Command command={kvorum(`export ${quote(folder)} ${quote(file)}${flags}`)} />}
+      {warnings.map(warning => (
+        <p class="warn-text" role="alert">
+          Warning: <Text text={warning} />.
+        </p>
+      ))}
       <Progress task={task} />
     </Ask>
   );
@@ -58,7 +73,6 @@ export function Import({ folder, close }) {
   const [file, setFile] = useState(null);
   const [planned, setPlanned] = useState(null);
   const title = `Import to ${folder || '/'}`;
-  if (planned) return <Review title={title} {...planned} action="Import" close={close} />;
   const read = async fields => {
     const request = {
       operation: 'apply',
@@ -73,56 +87,60 @@ export function Import({ folder, close }) {
     };
     setPlanned({ request, first: await loadPlan(request) });
   };
+  // The form stays below the review, so that it keeps its fields.
   return (
-    <Ask title={title} action="Review" disabled={!file && !text.trim()} write={read} stays close={close}>
-      <label>
-        A YAML, JSON, TOML, INI, .properties or .env file
-        <input type="file" onChange={e => setFile(e.target.files[0])} />
-      </label>
-      {!file && (
+    <>
+      <Ask title={title} action="Review" disabled={!file && !text.trim()} write={read} stays close={close}>
         <label>
-          Document
-          <textarea
-            class="mono"
-            rows="8"
-            value={text}
-            placeholder={'colour: blue\ndb:\n  port: 5432'}
-            onInput={e => setText(e.target.value)}
-            spellcheck={false}
-          />
+          A YAML, JSON, TOML, INI, .properties or .env file
+          <input type="file" onChange={e => setFile(e.target.files[0])} />
         </label>
-      )}
-      <label class="check">
-        <input type="checkbox" name="prune" disabled={!folder} />
-        Delete keys that are not in the document
-      </label>
-      <details>
-        <summary>Options</summary>
-        <div class="sheet-form">
+        {!file && (
           <label>
-            Format (--format)
-            <select name="format">
-              <option value="">Automatic</option>
-              {['yaml', 'json', 'toml', 'ini', 'properties', 'env'].map(format => (
-                <option>{format}</option>
-              ))}
-            </select>
+            Document
+            <textarea
+              class="mono"
+              rows="8"
+              value={text}
+              placeholder={'colour: blue\ndb:\n  port: 5432'}
+              onInput={e => setText(e.target.value)}
+              spellcheck={false}
+            />
           </label>
-          <label>
-            Encoding of the file (--encoding)
-            <input name="encoding" placeholder="UTF-8 or UTF-16" autocomplete="off" />
-          </label>
-          <label>
-            Number of the YAML document (--document)
-            <input name="document" type="number" min="1" />
-          </label>
-          <label>
-            Prefix to remove from the names (--strip-prefix)
-            <input name="strip" class="mono" autocomplete="off" />
-          </label>
-        </div>
-      </details>
-    </Ask>
+        )}
+        <label class="check">
+          <input type="checkbox" name="prune" disabled={!folder} />
+          Delete keys that are not in the document
+        </label>
+        <details>
+          <summary>Options</summary>
+          <div class="sheet-form">
+            <label>
+              Format (--format)
+              <select name="format">
+                <option value="">Automatic</option>
+                {['yaml', 'json', 'toml', 'ini', 'properties', 'env'].map(format => (
+                  <option>{format}</option>
+                ))}
+              </select>
+            </label>
+            <label>
+              Encoding of the file (--encoding)
+              <input name="encoding" placeholder="UTF-8 or UTF-16" autocomplete="off" />
+            </label>
+            <label>
+              Number of the YAML document (--document)
+              <input name="document" type="number" min="1" />
+            </label>
+            <label>
+              Prefix to remove from the names (--strip-prefix)
+              <input name="strip" class="mono" autocomplete="off" />
+            </label>
+          </div>
+        </details>
+      </Ask>
+      {planned && <Review title={title} {...planned} action="Import" close={close} back={() => setPlanned(null)} />}
+    </>
   );
 }
 
@@ -171,10 +189,20 @@ export function Transfer({ path, keys, move: moving, close }) {
   if (ready) {
     const title = `${verb} ${what} to ${target}`;
     const command = !keys && kvorum(`${move ? 'mv' : 'cp'} ${quote(path)} ${quote(target)}`);
-    const done = () => go(folder ? 'keys' : 'key', target);
+    const page = folder ? 'keys' : 'key';
     const note = move ? 'The old keys are deleted as soon as the new ones exist.' : '';
     return (
-      <Review title={title} request={request} action={verb} note={note} command={command} close={close} done={done} />
+      <Review
+        title={title}
+        request={request}
+        action={verb}
+        note={note}
+        command={command}
+        close={close}
+        back={() => setReady(false)}
+        done={() => go(page, target)}
+        undone={() => go(page, path)}
+      />
     );
   }
   return (

@@ -3,7 +3,7 @@
 import { Ask } from '../ask.jsx';
 import { kvorum, quote } from '../format.js';
 import { Command, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { api } from '../server.js';
 import { parseStages, stageInWords } from '../stages.js';
 import { CAUTIOUS, StagePicker, useForecast } from './stagepicker.jsx';

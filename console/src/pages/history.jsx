@@ -2,15 +2,15 @@ import { countChanges } from '../diff.js';
 import { Diff } from '../difference.jsx';
 import { ago, clock, dateAndClock, day, number } from '../format.js';
 import { history, isGone, read } from '../store.js';
-import { Ago, Empty, Failure, Loading, Switch, Text } from '../parts.jsx';
-import { Fragment, h, useEffect, useMemo, useRef, useState } from '../preact.js';
+import { Ago, Empty, Failure, Loading, Switch, Text, Value } from '../parts.jsx';
+import { useEffect, useMemo, useRef, useState } from '../preact.js';
 import { link, replace, useShortcuts } from '../route.js';
 import { mayWrite, useChanges, useResult, useShared } from '../server.js';
 import { comparable } from '../value.js';
 import { Review } from './review.jsx';
 
 const PAGE = 50;
-const LIMIT_MAX = 1000;
+const SOUGHT_MAX = 1000; // versions that are loaded to find the one that the address names
 
 /** The versions of a key on the left, the selected one beside another on the right. */
 export function History({ name, route }) {
@@ -27,12 +27,14 @@ export function History({ name, route }) {
   const selected = versions[i];
   const latest = versions[0];
   useEffect(() => {
-    // the address may name a version that is older than the first page
-    if (at && past?.more && versions.at(-1).revision > at && limit < LIMIT_MAX)
-      setLimit(Math.min(LIMIT_MAX, limit * 4));
+    // The address may name a version beyond the loaded ones, or the last of them, whose predecessor is shown too.
+    if (!at || !past?.more || versions.length < limit) return;
+    const oldest = versions.at(-1).revision;
+    if (oldest === at) setLimit(limit + PAGE);
+    else if (oldest > at && limit < SOUGHT_MAX) setLimit(limit * 4);
   }, [at, past]);
   const [other, setOther] = useState('before');
-  const [asking, setAsking] = useState(false);
+  const [asking, setAsking] = useState(null); // the versions for which the dialog was opened
   const compared = other === 'before' ? versions[i + 1] : latest;
   const left = useWhole(name, other === 'before' ? compared : selected);
   const right = useWhole(name, other === 'before' ? selected : compared);
@@ -42,7 +44,8 @@ export function History({ name, route }) {
   const isLatest = selected === latest;
   const wanted = isLatest ? versions[1] : selected;
   const restorable = wanted && (isLatest || !isGone(wanted)) && mayWrite(name);
-  useShortcuts({ j: () => select(i + 1), k: () => select(i - 1), r: () => restorable && setAsking(true) });
+  const ask = () => setAsking({ wanted, isLatest });
+  useShortcuts({ j: () => select(i + 1), k: () => select(i - 1), r: () => restorable && ask() });
 
   if (!past) return <section class="pane">{error ? <Failure error={error} /> : <Loading />}</section>;
   if (!selected)
@@ -65,15 +68,20 @@ export function History({ name, route }) {
       </section>
     );
 
+  // Why the version before the selected one cannot be shown.
+  const missing =
+    !compared &&
+    selected.type !== 'created' &&
+    (past.more ? 'Loading the previous version …' : 'The previous version was removed by a compaction.');
   const title = v =>
     !v ? 'Before it existed' : `Revision ${number(v.revision)}${v.time ? `, ${dateAndClock(v.time)}` : ''}`;
   return (
     <section class="pane history" aria-label={`History of ${name}`}>
       <div class="timeline">
         <Versions name={name} versions={versions} selected={i} select={select} />
-        {past.more && limit < LIMIT_MAX ? (
+        {past.more ? (
           <p>
-            <button type="button" onClick={() => setLimit(Math.min(LIMIT_MAX, limit * 2))}>
+            <button type="button" onClick={() => setLimit(limit * 2)}>
               Show older versions
             </button>
           </p>
@@ -114,7 +122,7 @@ export function History({ name, route }) {
               ['now', 'With current'],
             ]}
           />
-          <button type="button" class="first" disabled={!restorable} onClick={() => setAsking(true)}>
+          <button type="button" class="first" disabled={!restorable} onClick={ask}>
             {isLatest ? 'Undo this change' : 'Restore'}
           </button>
           <a class="button" href={link('key', name)}>
@@ -122,23 +130,36 @@ export function History({ name, route }) {
           </a>
         </header>
         <div class="body flush" tabindex="0" role="region" aria-label="Difference">
-          {left !== undefined && right !== undefined && (
-            <Diff
-              before={left}
-              after={right}
-              context={99}
-              titles={other === 'now' ? [title(selected), 'Now'] : [title(compared), title(selected)]}
-            />
+          {at > 0 && selected.revision !== at && (
+            <p class="banner warn" role="status">
+              Revision {number(at)} is not among the {past.more ? 'loaded' : 'kept'} versions of this key.
+            </p>
           )}
+          {missing && <p class="banner warn">{missing}</p>}
+          {missing
+            ? typeof right === 'string' && <Value value={right} />
+            : left !== undefined &&
+              right !== undefined && (
+                <Diff
+                  before={left}
+                  after={right}
+                  context={99}
+                  titles={other === 'now' ? [title(selected), 'Now'] : [title(compared), title(selected)]}
+                />
+              )}
         </div>
       </div>
       {asking && (
         <Review
-          title={isLatest ? 'Undo this change?' : 'Restore this version?'}
-          request={{ operation: 'restore', keys: [name], at: Math.max(wanted.revision, past.compacted) }}
-          action={isLatest ? 'Undo it' : 'Restore it'}
-          said={wanted.time ? `Restored as it was ${ago(wanted.time)}` : `Restored revision ${number(wanted.revision)}`}
-          close={() => setAsking(false)}
+          title={asking.isLatest ? 'Undo this change?' : 'Restore this version?'}
+          request={{ operation: 'restore', keys: [name], at: Math.max(asking.wanted.revision, past.compacted) }}
+          action={asking.isLatest ? 'Undo it' : 'Restore it'}
+          said={
+            asking.wanted.time
+              ? `Restored as it was ${ago(asking.wanted.time)}`
+              : `Restored revision ${number(asking.wanted.revision)}`
+          }
+          close={() => setAsking(null)}
           done={() => {
             reload();
             replace('key', name, { view: 'history' });
@@ -168,7 +189,8 @@ function Versions({ name, versions, selected, select }) {
     () =>
       versions.map((v, i) => {
         const before = versions[i + 1];
-        return v.truncated || before?.truncated ? null : countChanges(...comparable(before?.value ?? null, v.value));
+        const unknown = v.truncated || before?.truncated || (!before && v.type !== 'created');
+        return unknown ? null : countChanges(...comparable(before?.value ?? null, v.value));
       }),
     [latest, versions.length],
   );

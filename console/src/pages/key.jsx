@@ -17,9 +17,9 @@ import {
   Text,
   Value,
 } from '../parts.jsx';
-import { Fragment, h, useRef, useState } from '../preact.js';
+import { useRef, useState } from '../preact.js';
 import { isFolder, link } from '../route.js';
-import { mayWrite, shared, useChanges, useResult } from '../server.js';
+import { mayWrite, mayWriteBelow, shared, useChanges, useResult } from '../server.js';
 import { editable, formOf, isBinary, summary } from '../value.js';
 import { Delete } from './change.jsx';
 import { Edit } from './edit.jsx';
@@ -44,7 +44,7 @@ export function Key({ name, revision, editing }) {
 
   // history cuts long values; these are read completely, the largest only on request.
   const cut = current?.truncated;
-  const wanted = cut && (current.size <= LARGE || large);
+  const wanted = cut && (current.size <= LARGE || large || editing);
   const whole = useResult(async () => {
     const entry = wanted ? await read(name, revision ?? undefined) : null;
     return entry && { revision: entry.revision, value: entry.value };
@@ -105,9 +105,11 @@ const Missing = ({ name, versions, revision }) =>
       <p class="mono">
         <Text text={name} />
       </p>
-      <a class="button" href={link('key', name, { new: 1 })}>
-        Create it
-      </a>
+      {mayWrite(name) && (
+        <a class="button" href={link('key', name, { new: 1 })}>
+          Create it
+        </a>
+      )}
     </Empty>
   );
 
@@ -203,7 +205,9 @@ function Present({ name, entry, value, versions, revision, load }) {
                 <Item disabled={!allowed} onClick={() => setDialog('upload')}>
                   Upload a file …
                 </Item>
-                <Item onClick={() => setDialog('copy')}>Copy …</Item>
+                <Item disabled={!mayWriteBelow('')} onClick={() => setDialog('copy')}>
+                  Copy …
+                </Item>
                 <Item disabled={!allowed} onClick={() => setDialog('move')}>
                   Move or rename …
                 </Item>

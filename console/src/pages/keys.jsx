@@ -17,9 +17,9 @@ import {
   notify,
   Text,
 } from '../parts.jsx';
-import { Fragment, h, useEffect, useState } from '../preact.js';
-import { go, isFolder, link, parentOf, replace, useShortcuts } from '../route.js';
-import { isReadOnly, mayWrite, useChanges, useResult, useShared } from '../server.js';
+import { useEffect, useRef, useState } from '../preact.js';
+import { go, isFolder, link, parentOf, replace, useParameter, useShortcuts } from '../route.js';
+import { mayWrite, mayWriteBelow, useChanges, useResult, useShared } from '../server.js';
 import { preview } from '../value.js';
 import { BringBack, Delete, NewKey } from './change.jsx';
 import { History } from './history.jsx';
@@ -33,7 +33,7 @@ const levelsOf = folder => ['', ...Array.from(folder.matchAll(/\//g), m => folde
  * Folders stand side by side, and to their right what is selected. Keys that do
  * not begin with a slash are at the top, which is shown only if there are any.
  */
-export function Keys({ route }) {
+export function Keys({ route, cluster }) {
   const revision = +route.query.get('rev') || null;
   const view = route.query.get('view');
   const top = useResult(() => list('', 0, 2, revision), [revision, route.key === '']).value;
@@ -62,13 +62,26 @@ export function Keys({ route }) {
     if (route.query.get('new')) setDialog('new');
   }, [route.query.get('new')]);
   useShortcuts({
-    n: () => !revision && setDialog('new'),
+    n: () => !revision && mayWriteBelow('') && setDialog('new'),
     w: () => go('live', key),
     c: async () => notify((await copyText(key)) ? `Copied ${key}` : 'The browser permits copying only with TLS.'),
     e: () => !route.isFolder && !revision && mayWrite(key) && go('key', key, { view: 'edit' }),
     h: () => !route.isFolder && go('key', key, { view: 'history' }),
   });
 
+  if (revision && revision < cluster.compacted) {
+    return (
+      <>
+        <h1 class="unseen">Keys</h1>
+        <Empty title={`Revision ${number(revision)} is no longer kept`}>
+          <p>The history begins at revision {number(cluster.compacted)}. Earlier states are only in backups.</p>
+          <a class="button" href={link(page, key)}>
+            Back to now
+          </a>
+        </Empty>
+      </>
+    );
+  }
   const levels = levelsOf(folder).slice(slashOnly ? 1 : 0);
   const columns = levels.slice(-3);
   return (
@@ -80,7 +93,7 @@ export function Keys({ route }) {
           <>
             {route.isFolder && <InternalKeys folder={key} revision={revision} />}
             <AsOf revision={revision} path={key} page={page} />
-            <button type="button" onClick={() => setDialog('new')} disabled={isReadOnly() || !!revision}>
+            <button type="button" onClick={() => setDialog('new')} disabled={!mayWriteBelow('') || !!revision}>
               New key
             </button>
           </>
@@ -102,12 +115,7 @@ export function Keys({ route }) {
           </div>
         )}
         {route.isFolder ? (
-          <Folder
-            key={key + route.query.get('find')}
-            folder={key}
-            revision={revision}
-            find={route.query.get('find') ?? ''}
-          />
+          <Folder key={key} folder={key} revision={revision} />
         ) : view === 'history' ? (
           <History key={key} name={key} route={route} />
         ) : (
@@ -175,6 +183,7 @@ function AsOf({ revision, path, page }) {
   const open = time => attempt(async () => go(page, path, { rev: await revisionAt(time) }));
   const { cluster } = useShared();
   const time = useResult(() => (revision ? timeOf(revision) : null), [revision]).value;
+  const [opened] = useState(() => `${date(Date.now())}T${clock(Date.now())}`);
   const choose = e => {
     e.preventDefault();
     const { value } = e.target.elements.time;
@@ -208,7 +217,7 @@ function AsOf({ revision, path, page }) {
       <form onSubmit={choose}>
         <label>
           At
-          <input type="datetime-local" name="time" step="1" defaultValue={`${date(Date.now())}T${clock(Date.now())}`} />
+          <input type="datetime-local" name="time" step="1" defaultValue={opened} />
         </label>
         <button>Show</button>
       </form>
@@ -346,24 +355,25 @@ function Column({ prefix, selected, revision, hide }) {
 const isMarker = entry => isFolder(entry.key) && entry.value === '';
 
 /** All keys below a folder with the beginnings of their values, or those that contain a text. */
-function Folder({ folder, revision, find }) {
-  const [text, setText] = useState(find);
+function Folder({ folder, revision }) {
+  const [text, setText] = useParameter('find');
   const [dialog, setDialog] = useState(null);
   const [chosen, setChosen] = useState(null); // the names of selected keys; null while a click opens a key
   const [values, setValues] = useState(false); // on a small screen: the keys below the folder, not its list
   const [active, setActive] = useState(-1);
   const keys = chosen?.size ? [...chosen] : undefined;
-  const close = () => {
-    setDialog(null);
-    if (chosen) setChosen(new Set());
-  };
+  const close = () => setDialog(null);
   const choose = key => setChosen(new Set(chosen.has(key) ? [...chosen].filter(k => k !== key) : [...chosen, key]));
   const newest = useChanges();
   const pages = usePages(
     (offset, limit) => listDeep(folder, offset, limit, revision, true),
     [revision, revision ?? newest],
   );
-  const found = useSearch(folder, text);
+  const found = useSearch(folder, text, newest);
+  const deleted = () => {
+    setChosen(new Set());
+    found.refresh();
+  };
   const { total } = pages;
   const { cluster } = useShared();
   if (pages.error && !pages.loaded)
@@ -454,13 +464,13 @@ function Folder({ folder, revision, find }) {
             </Item>
             {revision === null && (
               <>
-                <Item disabled={isReadOnly()} onClick={() => setDialog('import')}>
+                <Item disabled={!mayWriteBelow(folder)} onClick={() => setDialog('import')}>
                   Import …
                 </Item>
                 <Item disabled={!total} onClick={() => setChosen(chosen ? null : new Set())}>
                   {chosen ? 'Cancel selection' : 'Select keys'}
                 </Item>
-                <Item disabled={!total || isReadOnly()} onClick={() => setDialog('copy')}>
+                <Item disabled={!total || !mayWriteBelow('')} onClick={() => setDialog('copy')}>
                   Copy …
                 </Item>
                 <Item disabled={!total || !mayWrite(folder)} onClick={() => setDialog('move')}>
@@ -501,6 +511,10 @@ function Folder({ folder, revision, find }) {
             ) : (
               ' '
             )
+          ) : found.running && !found.entries.length ? (
+            'Searching …'
+          ) : found.error && !found.searched ? (
+            found.error.message
           ) : (
             <>
               {count(found.entries.length, 'match', 'matches')} in{' '}
@@ -527,15 +541,10 @@ function Folder({ folder, revision, find }) {
           <button type="button" disabled={!chosen.size} onClick={() => setDialog('export')}>
             Export
           </button>
-          <button type="button" disabled={!chosen.size || isReadOnly()} onClick={() => setDialog('copy')}>
+          <button type="button" disabled={!keys || !mayWriteBelow('')} onClick={() => setDialog('copy')}>
             Copy or move …
           </button>
-          <button
-            type="button"
-            class="danger"
-            disabled={!chosen.size || isReadOnly()}
-            onClick={() => setDialog('delete')}
-          >
+          <button type="button" class="danger" disabled={!keys?.every(mayWrite)} onClick={() => setDialog('delete')}>
             Delete …
           </button>
           <button type="button" onClick={() => setChosen(null)}>
@@ -543,7 +552,7 @@ function Folder({ folder, revision, find }) {
           </button>
         </div>
       )}
-      {dialog === 'delete' && <Delete path={folder} keys={keys} close={close} />}
+      {dialog === 'delete' && <Delete path={folder} keys={keys} close={close} done={keys && deleted} />}
       {dialog === 'export' && <Export folder={folder} keys={keys} revision={revision} close={close} />}
       {dialog === 'import' && <Import folder={folder} close={close} />}
       {(dialog === 'copy' || dialog === 'move') && (
@@ -554,17 +563,25 @@ function Folder({ folder, revision, find }) {
 }
 
 const MATCHES = 200;
+const QUICK_MS = 500;
 
-/** Searches in parts until there are enough matches, and says how far it is. */
-function useSearch(prefix, text) {
-  const start = { entries: [], searched: 0, keys: 0, next: null, running: false, error: null };
+/**
+ * Searches in parts until there are enough matches, and says how far it is. A search that was quick is repeated when
+ * newest changes; its matches stay until the new ones are complete.
+ */
+function useSearch(prefix, text, newest) {
+  const start = { entries: [], searched: 0, keys: 0, next: null, running: true, error: null };
   const [state, setState] = useState(start);
-  const run = async (from, isCurrent) => {
-    let current = { ...from, running: true };
-    const most = current.entries.length + MATCHES;
+  const job = useRef({ id: 0, tookMs: Infinity }).current;
+  const run = async (from, most, showsParts) => {
+    const id = ++job.id;
+    const began = performance.now();
+    let current = { ...from, error: null };
+    job.tookMs = Infinity;
     try {
       do {
         const page = await search(prefix, text, current.next);
+        if (id !== job.id) return;
         current = {
           ...current,
           entries: [...current.entries, ...page.entries],
@@ -573,23 +590,27 @@ function useSearch(prefix, text) {
           next: page.next,
           running: !!page.next,
         };
-        if (!isCurrent()) return;
-        setState(current);
+        if (showsParts) setState(current);
       } while (current.next && current.entries.length < most);
     } catch (error) {
-      current.error = error;
+      current = { ...current, error };
     }
-    if (isCurrent()) setState({ ...current, running: false });
+    if (id !== job.id) return;
+    job.tookMs = performance.now() - began;
+    setState({ ...current, running: false });
   };
+  const refresh = () => text && run(start, Math.max(MATCHES, state.entries.length), false);
   useEffect(() => {
     setState(start);
-    if (!text) return;
-    let current = true;
-    const timer = setTimeout(run, 200, start, () => current);
+    const timer = text && setTimeout(run, 200, start, MATCHES, true);
     return () => {
-      current = false;
+      job.id++;
+      job.tookMs = Infinity;
       clearTimeout(timer);
     };
   }, [prefix, text]);
-  return { ...state, more: () => run(state, () => true) };
+  useEffect(() => {
+    if (job.tookMs < QUICK_MS) refresh();
+  }, [newest]);
+  return { ...state, refresh, more: () => run(state, state.entries.length + MATCHES, true) };
 }

@@ -1,210 +1,199 @@
 import { Ask } from '../ask.jsx';
 import { fromBase64 } from '../bytes.js';
+import { useConfirmation } from '../confirm.jsx';
 import { useCurrent } from '../current.js';
 import { duration, kvorum, number } from '../format.js';
-import { hexadecimal, leaseNumber, listDeep, read } from '../store.js';
-import { Bar, Command, Failure, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
-import { link } from '../route.js';
-import { isReadOnly, mayWrite, v3 } from '../server.js';
+import { Pager } from '../more.jsx';
+import { Bar, Command, Failure, Loading, Text } from '../parts.jsx';
+import { useState } from '../preact.js';
+import { link, setParameters, useParameter } from '../route.js';
+import { api, isAdmin, isReadOnly, useResult } from '../server.js';
 import { Title } from '../title.jsx';
 
-const MOST = 100;
-const KEYS_SEARCHED = 1000;
+/**
+ * @typedef {{ id: string, granted_seconds: number, remaining_seconds: number, overdue: boolean, keys: number,
+ *   first_keys: string[], digest: string, revocable: boolean }} Lease
+ */
+
+const PAGE = 100;
 const REFRESH_MS = 5000;
 
-/**
- * Returns a function that replaces the error of a missing permission with a value.
- * @param {any} value
- */
-const ifDenied = value => error => {
-  if (!error.denied) throw error;
-  return value;
-};
-
-/**
- * A lease with its keys, or null if it does not exist or the user may not read all of its keys.
- * @param {string} id
- */
-export async function leaseOf(id) {
-  const l = await v3('lease/timetolive', { ID: leaseNumber(id), keys: true }).catch(ifDenied({}));
-  if (!(Number(l.TTL) > 0)) return null;
-  const granted = Number(l.grantedTTL) * 1000;
-  const left = Number(l.TTL) * 1000;
-  // Clients renew a lease when a third of its time is over.
-  return { id, granted, left, late: left < granted * 0.5, keys: (l.keys ?? []).map(fromBase64) };
-}
-
-/**
- * The IDs of the leases. Listing them requires the permission to read the keys of all leases. Other users get the
- * leases of the first keys that they may read.
- * @returns {Promise<{ all: string[], partial: boolean }>}
- */
-async function listLeases() {
-  const listing = await v3('lease/leases').catch(ifDenied(null));
-  if (listing) return { all: (listing.leases ?? []).map(l => hexadecimal(l.ID)), partial: false };
-  const { entries } = await listDeep('', 0, KEYS_SEARCHED);
-  return { all: [...new Set(entries.map(e => e.lease).filter(Boolean))], partial: true };
-}
-
-/**
- * Up to MOST leases, or the one with an ID or key.
- * @param {string} text
- */
-async function load(text) {
-  const { all, partial } = await listLeases();
-  let ids = all.filter(id => id.includes(text));
-  if (text.includes('/')) ids = [(await read(text).catch(ifDenied(null)))?.lease].filter(Boolean);
-  else if (partial && !ids.length && /^[0-9a-f]{1,16}$/.test(text)) ids = [text];
-  const leases = (await Promise.all(ids.slice(0, MOST).map(leaseOf))).filter(Boolean);
-  return { found: ids.length, leases, partial };
-}
-
+/** @param {{ route: { query: URLSearchParams } }} props */
 export function Leases({ route }) {
-  const [text, setText] = useState(route.query.get('id') ?? '');
-  const [ending, setEnding] = useState(null);
-  const { value, error, reload } = useCurrent(() => load(text.trim()), [text], REFRESH_MS);
-  const { leases = [], found = 0, partial = false } = value ?? {};
-  // Not by the time left, which would move rows all the time.
-  const rows = leases.toSorted((a, b) => b.late - a.late || (a.id < b.id ? -1 : 1));
+  const [typed, setTyped] = useParameter('id');
+  const text = typed.trim();
+  const offset = Number(route.query.get('offset')) || 0;
+  const [ending, setEnding] = useState('');
+  const { value, error, reload } = useCurrent(
+    async () => ({ text, offset, ...(await api('leases', { text, offset, limit: PAGE })) }),
+    [text, offset],
+    REFRESH_MS,
+  );
+  /** @type {Lease[]} */
+  const rows = value?.leases ?? [];
   const about = (
     <>
       When a lease is not renewed, its keys are deleted and its <a href="#/locks">locks</a> are released.
+      {!isAdmin() && ' Only leases whose keys you may read are listed.'}
     </>
   );
 
   return (
     <>
       <Title name="Leases" text={about} />
-      {error && !value && <Failure error={error} />}
+      {error && <Failure error={error} />}
       <div class="filter">
         <input
           type="search"
           aria-label="Find leases"
           placeholder="Lease ID or key"
-          value={text}
-          onInput={e => setText(e.target.value)}
+          value={typed}
+          onInput={e => setTyped(e.target.value, { offset: '' })}
         />
       </div>
-      {rows.length ? (
-        <>
-          <div class="scroll" tabindex="0" role="region" aria-label="Leases">
-            <table class="stack">
-              <thead>
-                <tr>
-                  <th>Lease</th>
-                  <th>Expires in</th>
-                  <th>Renewed</th>
-                  <th class="wide">Attached keys</th>
-                  <th>
-                    <span class="unseen">Actions</span>
-                  </th>
-                </tr>
-              </thead>
-              <tbody>
-                {rows.map(l => (
-                  <tr key={l.id}>
-                    <td class="mono">{l.id}</td>
-                    <td data-label="Expires in">
-                      <Left lease={l} />
-                    </td>
-                    <td class={l.late ? 'warn-text' : ''} data-label="Renewed">
-                      {duration(l.granted - l.left)} ago
-                    </td>
-                    <td class="wide">
-                      {l.keys.slice(0, 5).map(key => (
-                        <a class="mono block" href={link('key', key)}>
-                          <Text text={key} />
-                        </a>
-                      ))}
-                      {l.keys.length > 5 && <small>and {number(l.keys.length - 5)} more</small>}
-                      {!l.keys.length && <span class="faint">no keys</span>}
-                    </td>
-                    <td class="do">
-                      <button
-                        type="button"
-                        disabled={isReadOnly() || !l.keys.every(mayWrite)}
-                        onClick={() => setEnding(l)}
-                      >
-                        Revoke …
-                      </button>
-                    </td>
-                  </tr>
-                ))}
-              </tbody>
-            </table>
-          </div>
-          {found > MOST && (
-            <p class="faint">
-              {number(rows.length)} of {number(found)} leases. Enter an ID or a key to find others.
-            </p>
-          )}
-        </>
-      ) : (
-        value && (
-          <p class="faint">
-            {text ? (
-              'No lease has this ID or key.'
-            ) : (
-              <>
-                {partial ? 'No leases were found.' : 'There are no leases.'} Try:{' '}
-                <code>{kvorum('lease grant 60')}</code>
-              </>
-            )}
-          </p>
-        )
+      {rows.length > 0 && (
+        <div class="scroll" tabindex="0" role="region" aria-label="Leases">
+          <table class="stack">
+            <thead>
+              <tr>
+                <th>Lease</th>
+                <th>Expires in</th>
+                <th>Renewed</th>
+                <th class="wide">Attached keys</th>
+                <th>
+                  <span class="unseen">Actions</span>
+                </th>
+              </tr>
+            </thead>
+            <tbody>
+              {rows.map(l => (
+                <Row key={l.id} lease={l} revoke={() => setEnding(l.id)} />
+              ))}
+            </tbody>
+          </table>
+        </div>
       )}
-      {partial && (
-        <p class="faint">Only the leases of the first {number(KEYS_SEARCHED)} keys that you may read are listed.</p>
+      {value?.total === 0 && value.text === text && (
+        <p class="faint">
+          {text ? (
+            'No lease has this ID or key.'
+          ) : (
+            <>
+              There are no leases. Try: <code>{kvorum('lease grant 60')}</code>
+            </>
+          )}
+        </p>
+      )}
+      {value && (
+        <Pager
+          offset={value.offset}
+          size={PAGE}
+          shown={rows.length}
+          total={value.total}
+          next={value.offset + rows.length < value.total}
+          turn={to => setParameters({ offset: to })}
+        />
       )}
       {ending && (
         <Revoke
-          {...ending}
-          title={`Revoke lease ${ending.id}?`}
+          id={ending}
+          title={`Revoke lease ${ending}?`}
           action="Revoke"
-          close={() => setEnding(null)}
+          close={() => setEnding('')}
           reload={reload}
-        >
-          {ending.keys.length ? 'These keys are deleted immediately:' : 'The lease has no keys.'}
-        </Revoke>
+        />
       )}
     </>
   );
 }
 
-const Left = ({ lease }) => (
-  <div class="time-left">
-    <Bar part={lease.left / lease.granted} level={lease.late ? 'warn' : ''} />
-    <span>{duration(lease.left)}</span>
-    <small>of {duration(lease.granted)}</small>
-  </div>
-);
+/** @param {{ key?: string, lease: Lease, revoke: () => void }} props */
+function Row({ lease, revoke }) {
+  const [granted, left] = [lease.granted_seconds * 1000, lease.remaining_seconds * 1000];
+  const keys = lease.first_keys.map(fromBase64);
+  return (
+    <tr>
+      <td class="mono">{lease.id}</td>
+      <td data-label="Expires in">
+        <div class="time-left">
+          <Bar part={left / granted} level={lease.overdue ? 'warn' : ''} />
+          <span>{duration(left)}</span>
+          <small>of {duration(granted)}</small>
+        </div>
+      </td>
+      <td class={lease.overdue ? 'warn-text' : ''} data-label="Renewed">
+        {duration(granted - left)} ago
+      </td>
+      <td class="wide">
+        {keys.map(key => (
+          <a class="mono block" href={link('key', key)}>
+            <Text text={key} />
+          </a>
+        ))}
+        {lease.keys > keys.length && <small>and {number(lease.keys - keys.length)} more</small>}
+        {!lease.keys && <span class="faint">no keys</span>}
+      </td>
+      <td class="do">
+        <button type="button" disabled={isReadOnly() || !lease.revocable} onClick={revoke}>
+          Revoke …
+        </button>
+      </td>
+    </tr>
+  );
+}
 
 /**
- * The dialog that revokes a lease. children explain the consequence.
- * @param {{ id: string, keys: string[], title: string, action: string, close: () => void, reload: () => void,
- *   children?: any }} props
+ * The dialog that revokes a lease. If the server refuses because the keys have changed, it shows the new ones.
+ * children explain further consequences.
+ * @param {{ id: string, title: string, action: string, close: () => void, reload: () => void, children?: any }} props
  */
-export function Revoke({ id, keys, title, action, close, reload, children }) {
+export function Revoke({ id, title, action, close, reload, children }) {
+  const shown = useResult(() => api('leases', { id }), []);
+  /** @type {Lease | undefined} */
+  const lease = shown.value?.leases[0];
+  const [confirmed, confirmation] = useConfirmation(lease?.keys ?? 0);
   const write = async () => {
-    await v3('lease/revoke', { ID: leaseNumber(id) });
+    try {
+      await api(`leases/${id}`, { digest: lease?.digest }, { method: 'DELETE' });
+    } catch (error) {
+      if (!error.uncertain) await shown.reload();
+      throw error;
+    }
     reload();
     return `Lease ${id} was revoked.`;
   };
   return (
-    <Ask title={title} action={action} danger write={write} close={close}>
-      <p>{children}</p>
-      {keys.length > 0 && (
-        <ul class="doomed">
-          {keys.slice(0, 8).map(key => (
-            <li class="mono">
-              <Text text={key} />
-            </li>
-          ))}
-          {keys.length > 8 && <li>and {number(keys.length - 8)} more</li>}
-        </ul>
+    <Ask title={title} action={action} danger disabled={!lease?.revocable || !confirmed} write={write} close={close}>
+      {children && <p>{children}</p>}
+      {shown.error ? (
+        <Failure error={shown.error} />
+      ) : !shown.value ? (
+        <Loading />
+      ) : lease ? (
+        <DeletedKeys lease={lease} />
+      ) : (
+        <p>The lease has ended, or you may not read all of its keys.</p>
       )}
+      {confirmation}
       <Command command={kvorum(`lease revoke ${id}`)} />
     </Ask>
+  );
+}
+
+/** @param {{ lease: Lease }} props */
+function DeletedKeys({ lease: { keys, first_keys: first, revocable } }) {
+  if (!keys) return <p>The lease has no keys.</p>;
+  return (
+    <>
+      <p>{revocable ? 'These keys are deleted immediately:' : 'You may not delete all keys of the lease:'}</p>
+      <ul class="doomed">
+        {first.map(key => (
+          <li class="mono">
+            <Text text={fromBase64(key)} />
+          </li>
+        ))}
+        {keys > first.length && <li>and {number(keys - first.length)} more</li>}
+      </ul>
+    </>
   );
 }

@@ -1,25 +1,28 @@
 import { endOf, fromBase64 } from '../bytes.js';
 import { clock, count, kvorum, number, quote, rounded } from '../format.js';
-import { deleted, isHidden, rare, read, watch, write } from '../store.js';
-import { Ago, attempt, Changes, Command, Empty, Failure, Icon, notify, Switch, Text } from '../parts.jsx';
-import { Fragment, h, useEffect, useReducer, useRef, useState } from '../preact.js';
-import { go, link, replace, useShortcuts } from '../route.js';
+import { deleted, isHidden, rare, watch } from '../store.js';
+import { Pager } from '../more.jsx';
+import { Ago, Changes, Command, Empty, Failure, Icon, Switch, Text } from '../parts.jsx';
+import { useEffect, useReducer, useRef, useState } from '../preact.js';
+import { go, link, setParameters, useParameter, useShortcuts, useTyped } from '../route.js';
 import { mayWrite, now, shared, useChanges, useResult } from '../server.js';
 import { preview, summary } from '../value.js';
+import { Review } from './review.jsx';
 
 const ROWS = 200;
 const BUSY = 8; // changes a second that can still be read
 
 /**
- * The changes below a prefix as they happen. A folder with too many becomes one
- * line: its changes are counted, and neither decoded nor shown.
+ * The changes below a prefix as they happen. The changes of a folder with too many are counted, and neither decoded
+ * nor shown: one row, whose field omitted has their number, stands for them.
  */
 class Feed {
   rows = [];
   waiting = [];
   waited = 0; // how many there were, also those beyond ROWS
   rates = Array(60).fill(0);
-  folders = new Map(); // {count, rate} by prefix
+  folders = new Map(); // {count, rate, row} by prefix
+  isCut = false; // older rows were dropped
   constructor(prefix) {
     this.prefix = prefix;
   }
@@ -28,22 +31,27 @@ class Feed {
     for (const event of events) {
       if (isHidden(event.key, this.prefix)) continue;
       this.rates[59]++;
-      if (matches ? !matches(event) : this.isFolded(event.key)) continue;
+      if (matches ? !matches(event) : this.isFolded(event)) continue;
       event.time = now();
       this.waited++;
       this.waiting.push(event);
     }
-    if (this.waiting.length > ROWS) this.waiting = this.waiting.slice(-ROWS);
+    this.isCut ||= this.waiting.length > ROWS;
+    this.waiting = this.waiting.slice(-ROWS);
   }
 
   /** Counts a key in its folders, from the deepest up to the first that is too busy. */
-  isFolded(key) {
+  isFolded({ key, revision }) {
     for (let end = key.lastIndexOf('/'); end >= this.prefix.length; end = key.lastIndexOf('/', end - 1)) {
       const name = key.slice(0, end + 1);
       const folder = this.folders.get(name) ?? { count: 0, rate: 0 };
       this.folders.set(name, folder);
       folder.count++;
-      if (folder.rate > BUSY || folder.count > 2 * BUSY) return true;
+      if (folder.rate > BUSY || folder.count > 2 * BUSY) {
+        if (!folder.row) this.waiting.push((folder.row = { key: name, revision, time: now(), omitted: 0 }));
+        folder.row.omitted++;
+        return true;
+      }
       if (end === 0) break;
     }
     return false;
@@ -55,10 +63,12 @@ class Feed {
     this.rates.push(0);
     for (const [name, folder] of this.folders) {
       folder.rate = folder.rate * 0.6 + folder.count * 0.4;
+      if (!folder.count) folder.row = null;
       folder.count = 0;
       if (folder.rate < 0.05) this.folders.delete(name);
     }
     if (still || !this.waiting.length) return;
+    this.isCut ||= this.waiting.length + this.rows.length > ROWS;
     this.rows = [...this.waiting.reverse(), ...this.rows].slice(0, ROWS);
     this.waiting = [];
     this.waited = 0;
@@ -74,7 +84,8 @@ const shows = { all: () => true, new: e => e.type === 'created', changed: e => e
 export function Live({ route }) {
   const prefix = route.key;
   const show = route.query.get('show') ?? 'all';
-  const [text, setText] = useState('');
+  const [typedPrefix, setTypedPrefix] = useTyped(prefix);
+  const [text, setText] = useParameter('filter');
   const [held, setHeld] = useState(false);
   const [reading, setReading] = useState(false);
   const [error, setError] = useState(null);
@@ -127,7 +138,7 @@ export function Live({ route }) {
   useShortcuts({ ' ': () => setHeld(h => !h), f: () => filter.current?.focus() });
 
   const { rates, busy, waited } = feed.current;
-  const rows = feed.current.rows.filter(wanted);
+  const rows = feed.current.rows.filter(e => e.omitted || wanted(e));
   const top = Math.max(10, ...rates);
   const rate = rates.slice(49, 59).reduce((a, b) => a + b, 0) / 10;
   const folded = show === 'all' && !text ? busy : [];
@@ -158,21 +169,27 @@ export function Live({ route }) {
           <span>Prefix</span>
           <input
             class="mono"
-            value={prefix}
+            value={typedPrefix}
             placeholder="all keys"
             spellcheck={false}
             autocapitalize="none"
-            onChange={e => go('live', e.target.value, { show: route.query.get('show') })}
+            onInput={e => setTypedPrefix(e.target.value)}
+            onChange={e => go('live', e.target.value, { show: route.query.get('show'), filter: text })}
           />
         </label>
         <label class="field">
           <span>Filter</span>
-          <input ref={filter} placeholder="any text" value={text} onInput={e => setText(e.target.value)} />
+          <input
+            ref={filter}
+            placeholder="any text"
+            value={text}
+            onInput={e => setText(e.target.value, { offset: '' })}
+          />
         </label>
         <Switch
           label="Show"
           value={show}
-          set={v => replace('live', prefix, { show: v === 'all' ? '' : v })}
+          set={v => setParameters({ show: v === 'all' ? '' : v, offset: '' })}
           options={[
             ['all', 'All'],
             ['new', 'New'],
@@ -210,7 +227,7 @@ export function Live({ route }) {
         </span>
       </div>
       {show === 'deleted' ? (
-        <Deleted prefix={prefix} text={text} />
+        <Deleted prefix={prefix} text={text} offset={+route.query.get('offset') || 0} />
       ) : error?.denied ? (
         <ReadablePrefixes />
       ) : (
@@ -225,9 +242,14 @@ export function Live({ route }) {
           onFocusIn={() => setReading(true)}
           onFocusOut={() => setReading(false)}
         >
-          {rows.map((e, i) => (
-            <Event key={`${e.revision} ${e.key}`} event={e} above={rows[i - 1]} below={rows[i + 1]} />
-          ))}
+          {rows.map((e, i) =>
+            e.omitted ? (
+              <Omitted key={`${e.revision} ${e.key} omitted`} row={e} />
+            ) : (
+              <Event key={`${e.revision} ${e.key}`} event={e} above={rows[i - 1]} below={rows[i + 1]} />
+            ),
+          )}
+          {feed.current.isCut && <p class="more">Only the last {ROWS} rows are kept. Each key has its history.</p>}
           {!rows.length && (
             <Empty title={folded.length ? 'Too many changes to show individually' : 'No changes yet'}>
               <p>
@@ -277,6 +299,18 @@ function ReadablePrefixes() {
 
 const types = { created: 'new', deleted: 'deleted', expired: 'expired' }; // changes, which are frequent, need no word
 
+const Omitted = ({ row }) => (
+  <a class="event" href={link('keys', row.key)}>
+    <time>{clock(row.time)}</time>
+    <span class="type" />
+    <span class="name">
+      <Text text={row.key} />
+    </span>
+    <span class="what">{count(row.omitted, 'more change')} in this folder</span>
+    <small />
+  </a>
+);
+
 /** Changes of one revision were made together: a line joins them. */
 function Event({ event, above, below }) {
   const { key, type, revision } = event;
@@ -319,27 +353,20 @@ function Event({ event, above, below }) {
   );
 }
 
-/** Deleted keys, which can be restored. */
-function Deleted({ prefix, text }) {
+const DELETED_MAX = 10_000; // that the server lists
+
+/** Deleted keys, which can be restored unless they had a lease. */
+function Deleted({ prefix, text, offset }) {
   const newest = useChanges();
-  const { value, error, reload } = useResult(() => deleted(prefix), [prefix, newest]);
-  const list = (value ?? []).filter(e => !text || e.key.toLowerCase().includes(text.toLowerCase()));
-  const bringBack = e =>
-    attempt(async () => {
-      const result = await write(e.key, (await read(e.key, e.revision - 1)).value, 0);
-      reload();
-      if (!result.done) {
-        notify('Another client has created this key. Nothing was changed.', { bad: true });
-        return;
-      }
-      notify(`Restored ${e.key}`, {
-        undo: async () => {
-          await write(e.key, null, result.revision);
-          reload();
-        },
-      });
-    });
-  if (error) return <Failure error={error} />;
+  const [restoring, setRestoring] = useState(null);
+  const limit = Math.min(ROWS, DELETED_MAX - offset);
+  const { value, error, reload } = useResult(
+    async () => ({ prefix, text, offset, ...(await deleted(prefix, text, offset, limit)) }),
+    [prefix, text, offset, newest],
+  );
+  const list = value?.changes ?? [];
+  const isLast = value?.offset + list.length >= DELETED_MAX;
+  if (error && !restoring) return <Failure error={error} />;
   return (
     <div class="events deleted-keys" tabindex="0" role="region" aria-label="Deleted keys">
       {list.map(e => (
@@ -353,13 +380,38 @@ function Deleted({ prefix, text }) {
             <Text text={preview(e.previous?.value ?? '')} />
           </span>
           <small>{e.user}</small>
-          <button type="button" disabled={!mayWrite(e.key)} onClick={() => bringBack(e)}>
-            Restore
+          <button
+            type="button"
+            disabled={!mayWrite(e.key) || !!e.previous?.lease}
+            title={e.previous?.lease ? 'The key had a lease, so its program must write it again.' : null}
+            onClick={() => setRestoring(e)}
+          >
+            Restore …
           </button>
         </div>
       ))}
-      {value && !list.length && (
-        <Empty title="Nothing was deleted">
+      {value && (
+        <Pager
+          offset={value.offset}
+          size={ROWS}
+          shown={list.length}
+          next={value.more && !isLast}
+          turn={to => setParameters({ offset: to })}
+        />
+      )}
+      {value?.more && isLast && <p class="more">To find keys that were deleted earlier, enter a prefix or a filter.</p>}
+      {restoring && (
+        <Review
+          title={`Restore ${restoring.key}?`}
+          request={{ operation: 'restore', keys: [restoring.key], at: restoring.revision - 1 }}
+          action="Restore"
+          said={`Restored ${restoring.key}`}
+          close={() => setRestoring(null)}
+          done={reload}
+        />
+      )}
+      {value?.text === text && value.prefix === prefix && !value.offset && !list.length && (
+        <Empty title={text ? 'No deleted key matches' : 'Nothing was deleted'}>
           <p>
             Keys
             {prefix && (

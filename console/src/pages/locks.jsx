@@ -1,12 +1,12 @@
 import { useCurrent } from '../current.js';
 import { kvorum, number } from '../format.js';
 import { Failure, Since, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, isAdmin, mayWrite, shared, useResult } from '../server.js';
 import { timeOf } from '../store.js';
 import { Title, Unavailable } from '../title.jsx';
-import { leaseOf, Revoke } from './leases.jsx';
+import { Revoke } from './leases.jsx';
 
 const REFRESH_MS = 5000;
 
@@ -126,10 +126,9 @@ export function Locks() {
 /** @param {{ lock: Lock, holder: Entry, close: () => void, reload: () => void }} props */
 function Release({ lock, holder, close, reload }) {
   const id = holder.id ?? '';
-  const keys = useResult(() => leaseOf(id), []).value?.keys ?? [holder.key];
   const [next] = lock.waiters;
   return (
-    <Revoke id={id} keys={keys} title={`Release ${lock.name}?`} action="Release" close={close} reload={reload}>
+    <Revoke id={id} title={`Release ${lock.name}?`} action="Release" close={close} reload={reload}>
       <Client entry={holder} /> loses the lock immediately and may not notice. If it is still working, two programs may
       work at the same time.{' '}
       {next && (

@@ -1,7 +1,8 @@
 import { useCurrent } from '../current.js';
 import { count, kvorum, number } from '../format.js';
+import { useMore } from '../more.jsx';
 import { Command, Failure, Level, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { link } from '../route.js';
 import { api } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
@@ -29,9 +30,10 @@ const ROWS_MAX = 500;
 export function Machines() {
   const { value, error } = useCurrent(() => api('machines'));
   const [undoing, setUndoing] = useState(/** @type {Undo | null} */ (null));
-  if (!value) return <Unavailable name="Machines" subject="the reports of machines" error={error} />;
   /** @type {Report[]} */
-  const all = Object.keys(levels).flatMap(status => value.machines.filter(m => m.status === status));
+  const all = Object.keys(levels).flatMap(status => value?.machines.filter(m => m.status === status) ?? []);
+  const [shown, more] = useMore(all, ROWS_MAX);
+  if (!value) return <Unavailable name="Machines" subject="the reports of machines" error={error} />;
   const having = (/** @type {string} */ status) => all.filter(m => m.status === status).length;
   const others = Object.keys(levels)
     .filter(status => status !== 'current' && having(status) > 0)
@@ -67,19 +69,14 @@ export function Machines() {
             </tr>
           </thead>
           <tbody>
-            {all.slice(0, ROWS_MAX).map(m => (
+            {shown.map(m => (
               <Row key={m.id} report={m} undo={setUndoing} />
             ))}
           </tbody>
         </table>
       </div>
       {undoing && <BringBack {...undoing} page="keys" close={() => setUndoing(null)} />}
-      {all.length > ROWS_MAX && (
-        <>
-          <p class="faint">The first {ROWS_MAX} are shown. To list all:</p>
-          <Command command={kvorum('machines')} />
-        </>
-      )}
+      {more}
     </>
   );
 }

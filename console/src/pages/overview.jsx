@@ -1,10 +1,10 @@
 import { Strips } from '../charts.jsx';
 import { useCurrent } from '../current.js';
 import { Findings, needsAttention } from '../findings.jsx';
-import { ago, bytes, count, inWords, number } from '../format.js';
+import { ago, bytes, count, inWords, kvorum, number } from '../format.js';
 import { rare } from '../store.js';
 import { Ago, Bar, Changes, Command, problemOf, Since, Text, works } from '../parts.jsx';
-import { Fragment, h, useEffect, useRef, useState } from '../preact.js';
+import { useEffect, useRef, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, events, isAdmin, now, useChanges, useResult } from '../server.js';
 import { summary } from '../value.js';
@@ -22,7 +22,11 @@ export function Overview({ cluster }) {
   return (
     <div class="two">
       <div>
-        <Verdict cluster={cluster} problems={problems.length} />
+        <Verdict
+          cluster={cluster}
+          problems={problems.length}
+          unchecked={error ? 'could not be checked' : value ? '' : 'are being checked'}
+        />
         <Quorum cluster={cluster} />
         <Findings list={problems} label="Needs attention" />
         {error && <p class="notice warn">Services, queues and quotas could not be checked. {error.message}</p>}
@@ -39,12 +43,21 @@ export function Overview({ cluster }) {
 
 /**
  * The headline. A problem of the cluster takes precedence over those of its applications.
- * @param {{ cluster: any, problems: number }} props
+ * unchecked says why the problems of the applications are unknown.
+ * @param {{ cluster: any, problems: number, unchecked: string }} props
  */
-function Verdict({ cluster, problems }) {
+function Verdict({ cluster, problems, unchecked }) {
   const { status } = cluster;
   const leader = cluster.members.find(m => m.id === cluster.leader);
   const healthyWithProblems = status.level === 'good' && problems > 0;
+  if (status.level === 'good' && !problems && unchecked) {
+    return (
+      <section class="verdict">
+        <h1>The applications {unchecked}.</h1>
+        <p>The members work.</p>
+      </section>
+    );
+  }
   const tenure = leader && cluster.leader_since && (
     <>
       {leader.name} has been the leader for <Since time={cluster.leader_since} />.
@@ -237,7 +250,7 @@ function Facts({ cluster }) {
       <dd>
         {backup ? (
           <>
-            <b>{backup.restorable ? <Ago time={backup.restorable} /> : 'None yet'}</b>
+            <b>{backup.restorable ? <Ago time={backup.restorable} /> : cluster.leader ? 'None yet' : 'Unknown'}</b>
             <small class={backup.error && 'bad-text'}>
               {backup.error || (backup.last && `Last full backup: ${ago(backup.last)}`)}
             </small>
@@ -325,7 +338,7 @@ function RareChanges({ changes }) {
 const FirstSteps = () => (
   <section class="begin">
     <h2>The store is empty. Add a key:</h2>
-    <Command command="kvorum put /config/colour blue" />
+    <Command command={kvorum('put /config/colour blue')} />
     <Command command={`curl ${location.origin}/v2/keys/config/colour -XPUT -d value=blue`} />
     <Command command={`etcdctl --endpoints=${location.host} put /config/colour blue`} />
     <p>

@@ -2,7 +2,8 @@ import { Ask } from '../ask.jsx';
 import { useCurrent } from '../current.js';
 import { bytes, count, kvorum, number } from '../format.js';
 import { Ago, Command, Failure, Since, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useEffect, useRef, useState } from '../preact.js';
+import { replace, setParameters } from '../route.js';
 import { api, isAdmin, mayWrite } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
 
@@ -16,17 +17,24 @@ const REFRESH_MS = 3000;
  * @typedef {{ jobs: Job[], next?: number }} Jobs
  */
 
-/** @param {string} name of the queue whose jobs are shown, or '' */
-async function load(name) {
-  const jobs = state => (name ? api(`queues/${name}/${state}`) : null);
+/**
+ * @param {string} name of the queue whose jobs are shown, or ''
+ * @param {URLSearchParams} query has for each list the job after which it begins
+ */
+async function load(name, query) {
+  const jobs = state => (name ? api(`queues/${encodeURIComponent(name)}/${state}`, { after: query.get(state) }) : null);
   const [all, claims, dead] = await Promise.all([api('queues'), jobs('claims'), jobs('dead')]);
   return { ...all, name, claims, dead };
 }
 
-export function Queues() {
-  const [chosen, setChosen] = useState('');
+/** @param {{ route: { query: URLSearchParams } }} props */
+export function Queues({ route: { query } }) {
+  const chosen = query.get('queue') ?? '';
+  const setChosen = queue => replace('queues', '', { queue });
   const [retrying, setRetrying] = useState(/** @type {Queue | null} */ (null));
-  const { value, error, reload } = useCurrent(() => load(chosen), [chosen], REFRESH_MS);
+  const { value, error, reload } = useCurrent(() => load(chosen, query), [query.toString()], REFRESH_MS);
+  const jobLists = useRef();
+  useEffect(() => void jobLists.current?.scrollIntoView({ block: 'nearest' }), [value?.name]);
   if (!value) return <Unavailable name="Queues" subject="queues" error={error} />;
   /** @type {Queue[]} */
   const queues = value.queues;
@@ -107,18 +115,18 @@ export function Queues() {
         </p>
       )}
       {value.name && (
-        <>
-          <JobList title={`Claimed jobs in ${value.name}`} page={value.claims} />
-          <JobList title={`Dead jobs in ${value.name}`} page={value.dead} />
-        </>
+        <div ref={jobLists}>
+          <JobList title={`Claimed jobs in ${value.name}`} page={value.claims} list="claims" query={query} />
+          <JobList title={`Dead jobs in ${value.name}`} page={value.dead} list="dead" query={query} />
+        </div>
       )}
       {retrying && <Retry queue={retrying} close={() => setRetrying(null)} reload={reload} />}
     </>
   );
 }
 
-/** @param {{ title: string, page: Jobs }} props */
-function JobList({ title, page }) {
+/** @param {{ title: string, page: Jobs, list: string, query: URLSearchParams }} props */
+function JobList({ title, page, list, query }) {
   return (
     <>
       <header class="title second">
@@ -164,7 +172,16 @@ function JobList({ title, page }) {
       ) : (
         <p class="faint">None.</p>
       )}
-      {page.next && <p class="faint">Only the first {count(page.jobs.length, 'job')} are shown.</p>}
+      {(page.next || query.has(list)) && (
+        <p class="more">
+          <button type="button" disabled={!query.has(list)} onClick={() => setParameters({ [list]: '' })}>
+            First page
+          </button>{' '}
+          <button type="button" disabled={!page.next} onClick={() => setParameters({ [list]: page.next })}>
+            Next page
+          </button>
+        </p>
+      )}
     </>
   );
 }

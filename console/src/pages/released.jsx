@@ -4,7 +4,7 @@ import { fromBase64 } from '../bytes.js';
 import { useCurrent } from '../current.js';
 import { count } from '../format.js';
 import { Level, Text } from '../parts.jsx';
-import { Fragment, h, useEffect } from '../preact.js';
+import { useEffect } from '../preact.js';
 import { link } from '../route.js';
 import { api, useResult } from '../server.js';
 

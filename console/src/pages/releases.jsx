@@ -4,7 +4,7 @@ import { Ask } from '../ask.jsx';
 import { useCurrent } from '../current.js';
 import { count, kvorum, quote } from '../format.js';
 import { Ago, Command, Dialog, Failure, Level, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, mayWrite, useResult } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
@@ -52,10 +52,10 @@ function Folders() {
   );
 }
 
-/** @param {{ text: string, folder: string }} props */
-const None = ({ text, folder }) => (
+/** @param {{ name?: string, text: string, folder: string }} props */
+const None = ({ name = 'Releases', text, folder }) => (
   <>
-    <Title name="Releases" text={text} />
+    <Title name={<Text text={name} />} text={text} />
     <section class="begin">
       <h2>A change with a message becomes a release:</h2>
       <Command command={kvorum(`apply config.yaml ${quote(folder)} --message 'Raise the limit'`)} />
@@ -68,6 +68,7 @@ function OfFolder({ folder }) {
   const { value, error, reload } = useCurrent(() => api('releases', { prefix: folder }));
   const failed = useFolders(folder).value?.folders.find(f => f.folder === folder)?.failed;
   const [dialog, setDialog] = useState(null);
+  const drift = useDrift(folder, value?.unfinished ? 0 : (value?.current ?? 0));
   if (!value) return <Unavailable name="Releases" subject="the releases of this folder" error={error} />;
   /** @type {{ releases: Release[], current: number }} */
   const { releases, current } = value;
@@ -78,7 +79,7 @@ function OfFolder({ folder }) {
   if (!releases.length)
     return (
       <>
-        <None text="This folder has no releases." folder={folder} />
+        <None name={`Releases of ${folder}`} text="This folder has no releases." folder={folder} />
         {stages}
       </>
     );
@@ -115,9 +116,7 @@ function OfFolder({ folder }) {
           one.
         </p>
       )}
-      {current > 0 && !value.unfinished && (
-        <Drift key={current} {...{ folder, current }} show={() => compare(`Edits since release ${current}`, current)} />
-      )}
+      <Drift {...drift} show={() => compare(`Edits since release ${current}`, current)} />
       {['failed', 'interrupted'].includes(releases[0].status) && (
         <p class="notice warn" role="status">
           Release {releases[0].number} was rolled back, and has not changed the folder:{' '}
@@ -166,7 +165,11 @@ function OfFolder({ folder }) {
                 failing={r.number === current ? failed : 0}
                 showStages={() => setDialog(<PastRollout release={r} close={close} />)}
                 compare={() => compare(`Changes of release ${r.number}`, r.previous, r.number)}
-                restore={editable && !running ? () => restore(r.number) : undefined}
+                restore={
+                  editable && !running && (r.number !== current || value.unfinished || drift.keys > 0)
+                    ? () => restore(r.number)
+                    : undefined
+                }
               />
             ))}
           </tbody>
@@ -234,14 +237,24 @@ const Row = ({ release: r, isCurrent, failing = 0, compare, showStages, restore 
   </tr>
 );
 
-/** @param {{ key?: number, folder: string, current: number, show: () => void }} props */
-function Drift({ folder, current, show }) {
-  const { value, error } = useCurrent(() => api('releases/diff', { prefix: folder, from: current }), [], DRIFT_MS);
+/**
+ * The number of keys that were edited since a release.
+ * @param {string} folder
+ * @param {number} from 0 if there is no release to compare with
+ */
+function useDrift(folder, from) {
+  const load = async () => ({ from, keys: from && (await api('releases/diff', { prefix: folder, from })).keys });
+  const { value, error } = useCurrent(load, [from], DRIFT_MS);
+  return { keys: value?.from === from ? value.keys : 0, error };
+}
+
+/** @param {{ keys: number, error: Error | null, show: () => void }} props */
+function Drift({ keys, error, show }) {
   if (error) return <Failure error={error} />;
-  if (!value?.keys) return null;
+  if (!keys) return null;
   return (
     <p class="notice warn" role="status">
-      {count(value.keys, 'key was', 'keys were')} edited outside a release.{' '}
+      {count(keys, 'key was', 'keys were')} edited outside a release.{' '}
       <button type="button" onClick={show}>
         Show the edits
       </button>

@@ -1,10 +1,11 @@
 // What many keys will be, before it is written.
 
+import { useConfirmation } from '../confirm.jsx';
 import { Diff } from '../difference.jsx';
 import { count, number } from '../format.js';
 import { Changes, Command, Dialog, notify, Text } from '../parts.jsx';
 import { execute, loadPlan, undo } from '../plan.js';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { explain, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { preview, summary } from '../value.js';
@@ -23,9 +24,21 @@ export const skippedByUndo = keys =>
 
 /**
  * Shows the server's plan for a request, and executes it. first is that plan if the caller has loaded it, said replaces
- * the final message, and done is called afterwards.
+ * the final message, done is called afterwards, and undone after an undo. back returns to the form before.
  */
-export function Review({ title, request, first, action, said, note = '', command, close, done = () => {} }) {
+export function Review({
+  title,
+  request,
+  first,
+  action,
+  said,
+  note = '',
+  command,
+  close,
+  back,
+  done = () => {},
+  undone,
+}) {
   const [attempt, setAttempt] = useState(0);
   const loaded = useResult(async () => (!attempt && first) || loadPlan(request), [attempt]);
   const { value: plan, error } = loaded;
@@ -34,10 +47,12 @@ export function Review({ title, request, first, action, said, note = '', command
   const [allowed, setAllowed] = useState(null); // the plan whose invalid values the user has accepted
   const task = useTask();
   const changes = plan?.changes ?? [];
+  const [deletionConfirmed, confirmation] = useConfirmation(plan?.deletions ?? 0);
+  const isMove = request.operation === 'move'; // its steps count each key twice
   const owners = [
     useOwner(changes[0]?.key ?? ''),
     useOwner(changes.length > 1 ? (request.to ?? request.prefix) : ''),
-    useOwner(request.operation === 'move' ? request.prefix : ''),
+    useOwner(isMove ? request.prefix : ''),
   ];
   const saving = usePlanSaving(request, plan);
   const isInvalid = plan?.invalid && !saving.folder; // a release asks after the server has rejected it
@@ -54,10 +69,12 @@ export function Review({ title, request, first, action, said, note = '', command
       const outcome = await task.run(options => execute(plan, options));
       close();
       const written = `${count(outcome.keys, 'change')} written.`;
-      notify(outcome.error ? `Only ${written} ${reason(outcome.error)}` : said ? `${said}.` : written, {
+      const result = isMove ? `Moved ${count(plan.keys, 'key')}.` : said ? `${said}.` : written;
+      notify(outcome.error ? `Only ${written} ${reason(outcome.error)}` : result, {
         undo: async () => {
           const { keys, skipped } = await undo(plan, outcome);
-          notify(`${count(keys, 'change')} undone${skippedByUndo(skipped)}`);
+          notify(`${isMove && !skipped ? 'The move was' : count(keys, 'change')} undone${skippedByUndo(skipped)}`);
+          undone?.();
         },
         bad: !!outcome.error,
       });
@@ -68,7 +85,7 @@ export function Review({ title, request, first, action, said, note = '', command
     }
   };
   return (
-    <Dialog title={title} close={close} wide>
+    <Dialog title={title} close={back ?? close} wide>
       <p>
         {error
           ? explain(error)
@@ -102,6 +119,7 @@ export function Review({ title, request, first, action, said, note = '', command
           Write the invalid values
         </label>
       )}
+      {confirmation}
       <p class="error" role="alert">
         {problem}
       </p>
@@ -114,8 +132,8 @@ export function Review({ title, request, first, action, said, note = '', command
             ? `This needs ${number(plan.steps.length)} transactions, so readers can see a partial change.`
             : 'Nothing is written if one of these keys changes meanwhile.'}
         </small>
-        <button type="button" onClick={close} autofocus>
-          Cancel
+        <button type="button" onClick={back ?? close} autofocus>
+          {back ? 'Back' : 'Cancel'}
         </button>
         <button
           type="button"
@@ -126,6 +144,7 @@ export function Review({ title, request, first, action, said, note = '', command
             !saving.ready ||
             !plan?.steps.length ||
             task.busy ||
+            !deletionConfirmed ||
             (isInvalid && allowed !== plan) ||
             (plan.conflicts > 0 && confirmed !== plan)
           }

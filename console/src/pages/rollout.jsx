@@ -2,8 +2,9 @@
 
 import { Ask } from '../ask.jsx';
 import { count, inWords, kvorum, number, quote, since } from '../format.js';
+import { useMore } from '../more.jsx';
 import { Command, Level, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { api } from '../server.js';
 import { Differences } from './comparison.jsx';
 import { Course } from './course.jsx';
@@ -42,8 +43,8 @@ const ROWS_MAX = 100;
  */
 export function Rollout({ folder, current, running, progress, editable, reload }) {
   const release = running.number;
-  const [asking, setAsking] = useState(false);
-  // The dialog keeps the stage for which it was opened, even if someone else approves that meanwhile.
+  // The dialogs keep the release and stage for which they were opened, and the server refuses them after a change.
+  const [aborting, setAborting] = useState(0);
   const [approving, setApproving] = useState(/** @type {{ release: number, stage: number } | null} */ (null));
   const diff = useLookup(String(approving?.release ?? ''), () =>
     api('releases/diff', { prefix: folder, from: current, to: approving.release }),
@@ -54,7 +55,7 @@ export function Rollout({ folder, current, running, progress, editable, reload }
     return `Approved stage ${approving.stage} of release ${approving.release}.`;
   };
   const abort = async () => {
-    const aborted = await api('releases/abort', { prefix: folder }, { method: 'POST' });
+    const aborted = await api('releases/abort', { prefix: folder, release: aborting }, { method: 'POST' });
     reload();
     return `Release ${aborted.release} was withdrawn.`;
   };
@@ -75,7 +76,7 @@ export function Rollout({ folder, current, running, progress, editable, reload }
             Approve …
           </button>
         )}
-        <button type="button" class="danger" disabled={!editable} onClick={() => setAsking(true)}>
+        <button type="button" class="danger" disabled={!editable} onClick={() => setAborting(release)}>
           Abort …
         </button>
       </header>
@@ -100,13 +101,13 @@ export function Rollout({ folder, current, running, progress, editable, reload }
           <Command command={kvorum(`release approve ${quote(folder)} ${approving.release}`)} />
         </Ask>
       )}
-      {asking && (
+      {aborting > 0 && (
         <Ask
-          title={`Abort release ${release}?`}
+          title={`Abort release ${aborting}?`}
           action="Abort rollout"
           danger
           write={abort}
-          close={() => setAsking(false)}
+          close={() => setAborting(0)}
         >
           <p>The machines that have it return to the content of the folder, which has not changed.</p>
           <Command command={kvorum(`release abort ${quote(folder)}`)} />
@@ -134,6 +135,7 @@ function nextStep(progress) {
 /** @param {{ machines: Machine[] }} props */
 function Selected({ machines }) {
   const sorted = Object.keys(levels).flatMap(outcome => machines.filter(m => m.outcome === outcome));
+  const [shown, more] = useMore(sorted, ROWS_MAX);
   return (
     <div class="scroll" tabindex={0} role="region" aria-label="Selected machines">
       <table class="stack">
@@ -147,7 +149,7 @@ function Selected({ machines }) {
           </tr>
         </thead>
         <tbody>
-          {sorted.slice(0, ROWS_MAX).map(m => (
+          {shown.map(m => (
             <tr key={`${m.machine} ${m.target}`}>
               <td class="mono">
                 <Text text={m.machine} />
@@ -166,7 +168,7 @@ function Selected({ machines }) {
           ))}
         </tbody>
       </table>
-      {sorted.length > ROWS_MAX && <p class="faint">The first {ROWS_MAX} are shown.</p>}
+      {more}
     </div>
   );
 }

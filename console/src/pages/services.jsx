@@ -1,9 +1,10 @@
 import { Ask } from '../ask.jsx';
 import { useCurrent } from '../current.js';
 import { count, inWords, kvorum, number } from '../format.js';
+import { useMore } from '../more.jsx';
 import { attempt, Command, Failure, Level, notify, Since, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
-import { link, replace } from '../route.js';
+import { useState } from '../preact.js';
+import { link, setParameters, useParameter } from '../route.js';
 import { api, isAdmin, mayWrite, send } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
 
@@ -19,6 +20,7 @@ import { Title, Unavailable } from '../title.jsx';
  * @property {string[]} tags
  * @property {Record<string, string>} meta
  * @property {string} [reason]
+ * @property {string} [failing]
  * @property {string} [note]
  * @property {boolean} [foreign]
  */
@@ -42,19 +44,18 @@ export function Services({ route }) {
 }
 
 /**
- * A search text, and a selected tag, which is part of the address.
- * @param {string} service empty in the list of all services
+ * A search text and a selected tag. Both are part of the address.
  * @param {string} tag
  */
-function useFilter(service, tag) {
-  const [text, setText] = useState('');
+function useFilter(tag) {
+  const [text, setText] = useParameter('find');
   const words = text.toLowerCase().split(/\s+/);
   return {
     text,
     setText,
     tag,
     /** @param {string} chosen */
-    toggle: chosen => replace('services', service, { tag: chosen === tag ? '' : chosen }),
+    toggle: chosen => setParameters({ tag: chosen === tag ? '' : chosen }),
     /** @type {(tags: string[], texts: string[]) => boolean} */
     matches: (tags, texts) => {
       const searched = [...tags, ...texts].join(' ').toLowerCase();
@@ -109,7 +110,7 @@ const Stale = ({ list }) =>
 /** @param {{ tag: string }} props */
 function AllServices({ tag }) {
   const { value, error } = useCurrent(() => api('services'));
-  const filter = useFilter('', tag);
+  const filter = useFilter(tag);
   if (!value) return <Unavailable name="Services" subject="services" error={error} />;
   /** @type {Summary[]} */
   const all = value.services.filter(s => s.name !== REPORTS);
@@ -196,11 +197,12 @@ function Service({ name, tag }) {
   const path = `services/${encodeURIComponent(name)}`;
   const { value, error, reload } = useCurrent(() => api(path, { all: true }));
   const [draining, setDraining] = useState(null);
-  const filter = useFilter(name, tag);
-  if (!value) return <Unavailable name={name} subject="this service" error={error} />;
+  const filter = useFilter(tag);
   /** @type {Instance[]} */
-  const all = statuses.flatMap(status => value.instances.filter(i => i.status === status));
+  const all = statuses.flatMap(status => value?.instances.filter(i => i.status === status) ?? []);
   const rows = all.filter(i => filter.matches(i.tags, [i.id, i.addr, i.status, ...pairsOf(i)]));
+  const [shown, more] = useMore(rows, ROWS_MAX);
+  if (!value) return <Unavailable name={name} subject="this service" error={error} />;
   const passing = all.filter(i => i.status === 'passing').length;
   const change = async (id, options) => {
     await send(`/api/v1/${path}/${id}/drain`, options);
@@ -209,7 +211,7 @@ function Service({ name, tag }) {
   const undrain = id =>
     attempt(async () => {
       await change(id, { method: 'DELETE' });
-      notify(`${name}/${id} receives traffic again after its next heartbeat.`);
+      notify(`${name}/${id} is no longer drained. It receives traffic after its next passing check.`);
     });
   const drain = async fields => {
     await change(draining.id, { method: 'PUT', body: { reason: fields.reason.value } });
@@ -217,7 +219,14 @@ function Service({ name, tag }) {
   };
   return (
     <>
-      <Title name={name} text={`${number(passing)} of ${count(all.length, 'instance')} passing.`}>
+      <Title
+        name={name}
+        text={
+          all.length
+            ? `${number(passing)} of ${count(all.length, 'instance')} passing.`
+            : 'No service with this name is registered.'
+        }
+      >
         <a class="button" href={link('services')}>
           All services
         </a>
@@ -249,7 +258,7 @@ function Service({ name, tag }) {
             </tr>
           </thead>
           <tbody>
-            {rows.slice(0, ROWS_MAX).map(i => (
+            {shown.map(i => (
               <InstanceRow
                 key={i.id}
                 instance={i}
@@ -262,12 +271,7 @@ function Service({ name, tag }) {
         </table>
       </div>
       {all.length > 0 && !rows.length && <p class="faint">No instance matches.</p>}
-      {rows.length > ROWS_MAX && (
-        <>
-          <p class="faint">The first {ROWS_MAX} are shown. To list all:</p>
-          <Command command={kvorum(`services ${name}`)} />
-        </>
-      )}
+      {more}
       {draining && (
         <Ask title={`Drain ${name}/${draining.id}?`} action="Drain" write={drain} close={() => setDraining(null)}>
           <p>
@@ -286,7 +290,12 @@ function Service({ name, tag }) {
 
 /** @param {{ key?: string, instance: Instance, filter: Filter, allowed: boolean, toggle: () => void }} props */
 function InstanceRow({ instance: i, filter, allowed, toggle }) {
-  const details = [i.reason, i.note, i.foreign && 'registered by another program'].filter(Boolean);
+  const details = [
+    i.reason,
+    i.failing && `its check fails: ${i.failing}`,
+    i.note,
+    i.foreign && 'registered by another program',
+  ].filter(Boolean);
   return (
     <tr>
       <td class="mono">

@@ -1,5 +1,5 @@
 import { Command, Dialog } from '../parts.jsx';
-import { Fragment, h, useEffect, useState } from '../preact.js';
+import { useEffect, useState } from '../preact.js';
 import { api, ownHeader, shared, signIn } from '../server.js';
 
 const ASK_MS = 5000;

@@ -2,7 +2,7 @@
 
 import { Text } from '../parts.jsx';
 import { encode } from '../plan.js';
-import { h, useEffect, useState } from '../preact.js';
+import { useEffect, useState } from '../preact.js';
 import { api, explain } from '../server.js';
 import { DEFAULT_TIME, formatStages, parseStages, timeInWords } from '../stages.js';
 import { Promotion, Stage, Stages } from './course.jsx';

@@ -1,8 +1,9 @@
 import { fromBase64 } from '../bytes.js';
 import { useCurrent } from '../current.js';
 import { bytes, count, kvorum, number, rounded } from '../format.js';
+import { useMore } from '../more.jsx';
 import { Bar, Command, Failure, Level, Text } from '../parts.jsx';
-import { Fragment, h, useState } from '../preact.js';
+import { useState } from '../preact.js';
 import { link } from '../route.js';
 import { api } from '../server.js';
 import { subjectOf } from '../subjects.js';
@@ -107,7 +108,10 @@ function Quotas() {
       { name: q.user, what: 'Watchers per member', used: null, limit: q.watchers_max, format: number },
     ]),
   ].filter(l => l.limit > 0);
-  const shown = limits.toSorted((a, b) => b.used / b.limit - a.used / a.limit).slice(0, ROWS_SHOWN);
+  const [shown, more] = useMore(
+    limits.toSorted((a, b) => b.used / b.limit - a.used / a.limit),
+    ROWS_SHOWN,
+  );
   return (
     <>
       <header class="title second">
@@ -147,7 +151,7 @@ function Quotas() {
       ) : (
         <p class="faint">None.</p>
       )}
-      {limits.length > ROWS_SHOWN && <p class="faint">The {ROWS_SHOWN} most used limits are shown.</p>}
+      {more}
     </>
   );
 }
@@ -185,7 +189,10 @@ function PrefixName({ row }) {
 /** @param {{ title: string, first: string, rows: Row[], columns: Column[], Name: typeof ClientName }} props */
 function Table({ title, first, rows, columns, Name }) {
   const [order, setOrder] = useState('active');
-  const shown = [...rows].sort((a, b) => b[order] - a[order]).slice(0, ROWS_SHOWN);
+  const [shown, more] = useMore(
+    rows.toSorted((a, b) => b[order] - a[order]),
+    ROWS_SHOWN,
+  );
   return (
     <>
       <header class="title second">
@@ -224,7 +231,7 @@ function Table({ title, first, rows, columns, Name }) {
         </table>
       </div>
       {!rows.length && <p class="faint">None.</p>}
-      {rows.length > ROWS_SHOWN && <p class="faint">The first {ROWS_SHOWN} are shown.</p>}
+      {more}
     </>
   );
 }

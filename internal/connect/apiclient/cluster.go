@@ -20,6 +20,8 @@ type Session struct {
 	Console string   `json:"console" enum:"on,readonly"`
 	Token   string   `json:"token,omitempty" doc:"After a login: the value for the header Authorization."`
 
+	AuthRevision uint64 `json:"auth_revision,omitempty" doc:"After a login: changes with any user, role or permission."`
+
 	// Without a quorum, no user can log in. The names of the members are for users only.
 	Silent  int `json:"silent,omitempty" doc:"Without a leader: the number of voters that do not respond."`
 	Members int `json:"members,omitempty" doc:"Without a leader: the number of voters."`

@@ -123,6 +123,7 @@ type Plan struct {
 	Conflicts int             `json:"conflicts"`
 	Owned     int             `json:"owned" doc:"The number of keys with a lease or TTL."`
 	Later     int             `json:"later"`
+	Deletions int             `json:"deletions,omitempty" doc:"The number of keys that an apply or a restore deletes."`
 	Warnings  []string        `json:"warnings"`
 	Changes   []PlannedChange `json:"changes" doc:"The first 500 changes."`
 	Leases    []PlannedLease  `json:"leases" doc:"Requests for /v3/lease/grant, to be sent before the steps."`
@@ -159,7 +160,7 @@ type ExportRequest struct {
 	Selection
 	Revision int64  `json:"revision"`
 	After    []byte `json:"after" doc:"The next field of the previous page."`
-	Format   string `json:"format" enum:"yaml,json"`
+	Format   string `json:"format" enum:"yaml,json,env"`
 	Nested   bool   `json:"nested"`
 }
 

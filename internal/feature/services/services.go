@@ -66,7 +66,8 @@ type Instance struct {
 	Note   string            `json:"note,omitempty"`
 	Owner  string            `json:"owner,omitempty"`
 
-	Foreign bool `json:"foreign,omitempty"` // another program has written its key
+	Failing string `json:"failing,omitempty"` // why the check of a drained instance fails
+	Foreign bool   `json:"foreign,omitempty"` // another program has written its key
 }
 
 // endpoint is the value of NAME/ID. etcd's gRPC resolver reads addr; CoreDNS reads host, port, weight and ttl.
@@ -201,6 +202,9 @@ func (s *stored) instance(id string, withdrawn *time.Time) (Instance, bool) {
 		}
 	case s.mark != nil:
 		in.Status, in.Reason, in.Since = Drained, s.mark.Reason, &s.mark.Since
+		if r != nil {
+			in.Failing = r.Failing
+		}
 	case r == nil:
 		return in, false
 	case r.Failing != "":

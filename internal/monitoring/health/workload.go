@@ -24,6 +24,8 @@ type Workload struct {
 	PrefixQuotas []PrefixUsage
 	UserQuotas   []ClientUsage
 
+	DegradedServices []string // services with both passing and failing instances
+
 	DownServices []string // services without a passing instance
 	Rejections   []Rejection
 	DeadJobs     []DeadJobs
@@ -60,6 +62,7 @@ func (w Workload) Findings() []Todo {
 	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections), aboutSharedReports(w.SharedReportRoles),
 		aboutAbandonedReleases(w.AbandonedReleases), aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(),
 		aboutSharedNames(w.SharedNames), w.aboutKeyLifetime(), w.Setback.findings(), w.Usage.findings())
+	all = append(all, aboutFailingInstances(w.DegradedServices)...)
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
 
@@ -76,6 +79,23 @@ func aboutServices(down []string) []Todo {
 	}
 	if len(down) == 1 {
 		t.Title, t.Page, t.PageTitle = "The service "+down[0]+" has no passing instance", "services/"+down[0], "Show why"
+	}
+	return []Todo{t}
+}
+
+func aboutFailingInstances(degraded []string) []Todo {
+	if len(degraded) == 0 {
+		return nil
+	}
+	t := Todo{
+		ID: "instance-failing", Level: Hint, Attention: true,
+		Title:    fmt.Sprintf("%d services have a failing instance", len(degraded)),
+		Text:     "The other instances of " + firstNames(degraded) + " receive the traffic.",
+		Commands: []string{"kvorum services " + degraded[0]},
+		Page:     "services", PageTitle: "Show the services",
+	}
+	if len(degraded) == 1 {
+		t.Title, t.Page, t.PageTitle = "The service "+degraded[0]+" has a failing instance", "services/"+degraded[0], "Show why"
 	}
 	return []Todo{t}
 }

@@ -101,6 +101,8 @@ func TestWorkload_Findings(t *testing.T) {
 		{"one service", Workload{DownServices: []string{"web"}},
 			"hint! The service web has no passing instance; kvorum services web"},
 		{"services", Workload{DownServices: []string{"a", "b"}}, "hint! 2 services have no passing instance; kvorum services a"},
+		{"a failing instance", Workload{DegradedServices: []string{"web"}},
+			"hint! The service web has a failing instance; kvorum services web"},
 		{"rejections", Workload{Rejections: []Rejection{{Host: "b"}, {Host: "a\n"}, {Host: "b"}, {Host: "c"}, {Host: "d"}}},
 			`hint! A configuration was rejected on "a\n", b, c and 1 more; kvorum machines`},
 		{"broken machines", Workload{Rejections: []Rejection{{Host: "a"}, {Host: "b", Broken: true}}},

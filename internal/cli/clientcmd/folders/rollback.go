@@ -104,7 +104,7 @@ func abortCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				number, err := releasesOf(s, r.prefix).Abort(ctx, author(ctx, s))
+				number, err := releasesOf(s, r.prefix).Abort(ctx, author(ctx, s), 0)
 				if err != nil {
 					return err
 				}

@@ -393,7 +393,7 @@ var scenarios = map[string]func(*testing.T, *site){
 	"a health check ends with its rollout": func(t *testing.T, s *site) {
 		end := s.rollOut("hanging", time.Hour)
 		time.Sleep(time.Second)
-		_, err := s.Abort(t.Context(), "bob")
+		_, err := s.Abort(t.Context(), "bob", 0)
 		must(t, err)
 		s.want(3*time.Second, "good", false)
 		_ = end()

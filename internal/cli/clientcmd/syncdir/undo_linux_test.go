@@ -171,7 +171,7 @@ func (h *host) try(version int, meanwhile func()) (err error) {
 }
 
 func (h *host) abort() {
-	_, err := h.Abort(h.t.Context(), "")
+	_, err := h.Abort(h.t.Context(), "", 0)
 	must(h.t, err)
 }
 

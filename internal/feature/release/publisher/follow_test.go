@@ -159,7 +159,7 @@ func TestFollow_ReturnsFromACandidateToTheKeysOfAnEarlierProcess(t *testing.T) {
 		content := f.run(subscriber.Handler{Kept: release.Content{Keys: map[string][]byte{"a": []byte("cached")}}})
 		end := f.start("a=2", "1:1h")
 		equal(t, content(), "a=2")
-		_, err := f.Abort(t.Context(), "bob")
+		_, err := f.Abort(t.Context(), "bob", 0)
 		must(t, err)
 		wantError(t, end(), "bob")
 		equal(t, content(), "a=cached")

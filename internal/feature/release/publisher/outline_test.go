@@ -37,7 +37,7 @@ func TestFollow_KeepsAReleaseUntilTheSameKeysAreReleased(t *testing.T) {
 		}})
 		equal(t, content(), "nothing")
 		end := f.start("a=2", "1:1h")
-		_, err := f.Abort(t.Context(), "bob")
+		_, err := f.Abort(t.Context(), "bob", 0)
 		must(t, err)
 		wantError(t, end(), "bob")
 		equal(t, content(), "a= b=")

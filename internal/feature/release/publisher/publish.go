@@ -426,14 +426,18 @@ func (f Folder) isRunning(r *release.Rollout) *pb.Compare {
 	return &pb.Compare{Key: []byte(f.Key(release.RolloutKey)), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{Lease: r.ID}}
 }
 
-// Abort withdraws the candidate of the running rollout, and returns its number.
-func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
+// Abort withdraws the candidate of the running rollout, and returns its number. Unless expected is 0, the candidate
+// must have that number.
+func (f Folder) Abort(ctx context.Context, user string, expected int64) (int64, error) {
 	l, err := f.ReadLog(ctx)
 	if err != nil {
 		return 0, err
 	}
 	if l.Rollout == nil {
 		return 0, conflictf("no rollout of %q is running", f.Prefix)
+	}
+	if expected != 0 && expected != l.Rollout.Release {
+		return 0, conflictf("the rollout of release %d is not running, so release %d was not aborted", expected, l.Rollout.Release)
 	}
 	r := l.Records[l.Rollout.Release]
 	r.Number, r.Status, r.Reason = l.Rollout.Release, release.Aborted, "it was aborted"

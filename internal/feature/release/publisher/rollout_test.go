@@ -86,7 +86,7 @@ func TestRollout_ExcludesOtherChanges(t *testing.T) {
 		end := f.start("a=2", "1:1m")
 		time.Sleep(2 * LockTTL)
 		wantError(t, f.start("a=3", "")(), "is being rolled out")
-		_, err := f.Abort(t.Context(), "bob")
+		_, err := f.Abort(t.Context(), "bob", 0)
 		must(t, err)
 		wantError(t, end(), "aborted by bob")
 

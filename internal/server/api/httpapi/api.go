@@ -30,6 +30,9 @@ import (
 type Backend interface {
 	gate.Backend
 
+	// Remaining returns the seconds until each lease expires, or a negative number if it has ended.
+	Remaining(ctx context.Context, ids []state.LeaseID) ([]int64, error)
+
 	// Traffic returns statistics of the messages between members.
 	Traffic() memberinfo.Traffic
 

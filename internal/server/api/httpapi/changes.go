@@ -116,9 +116,11 @@ func (b browser) deleted(r *request) (*apiclient.DeletedPage, error) {
 		if err != nil {
 			return nil, err
 		}
+		wanted := strings.ToLower(r.Params.Get("text"))
+		matches := func(key string) bool { return wanted == "" || strings.Contains(strings.ToLower(key), wanted) }
 		var found []state.Version
 		for _, part := range r.below(r.Params.Get("prefix")) {
-			found = append(found, r.keys.Deleted(part, r.keys.Revision+1, offset+limit+1)...)
+			found = append(found, r.keys.Deleted(part, r.keys.Revision+1, offset+limit+1, matches)...)
 		}
 		done() // values may wait for another slot
 		slices.SortFunc(found, func(a, b state.Version) int {

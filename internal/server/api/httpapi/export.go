@@ -16,21 +16,26 @@ const exportPageKeys = 10_000
 // exportCopies is how many times its size a document takes until it is part of a response.
 const exportCopies = 5
 
-// export returns a page of the document that "kvorum export" writes. Nested documents and selected keys have one page.
+// export returns a page of the document that "kvorum export" writes. Nested documents, .env files and selected keys
+// have one page.
 func (b browser) export(r *request) (*apiclient.ExportPage, error) {
 	var asked apiclient.ExportRequest
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
 	prefix, format := string(asked.Prefix), cmp.Or(fileformat.Format(asked.Format), fileformat.YAML)
-	if !folder.Nestable.Has(format) {
-		return nil, invalid("format must be %s", folder.Nestable)
+	formats := folder.Writable
+	if asked.Nested {
+		formats = folder.Nestable
+	}
+	if !formats.Has(format) {
+		return nil, invalid("format must be %s", formats)
 	}
 	return readSource(b.member, r, asked.Revision, func(s *source) (*apiclient.ExportPage, error) {
 		response := &apiclient.ExportPage{Revision: int64(s.keys.Revision)}
 		f := folder.Folder{Revision: response.Revision, Keys: map[string]folder.Entry{}}
 		f.History = s.view.Lineage.ID.String()
-		keys, paged := s.selected(s.keys, asked.Selection), asked.Keys == nil && !asked.Nested
+		keys, paged := s.selected(s.keys, asked.Selection), asked.Keys == nil && !asked.Nested && folder.Nestable.Has(format)
 		if paged {
 			keys = s.walk(s.keys, prefix, string(asked.After), func(string) bool { return true })
 		}
@@ -56,6 +61,8 @@ func (b browser) export(r *request) (*apiclient.ExportPage, error) {
 		text, err := []byte(nil), error(nil)
 		if asked.Nested {
 			text, response.Warnings, err = folder.EncodeNested(f, format)
+		} else if !folder.Nestable.Has(format) {
+			text, err = folder.Encode(f, format, "")
 		} else {
 			e := folder.Encoder{Format: format, Title: folder.ExportTitle(prefix), Begun: paged && asked.After != nil}
 			text, err = e.Page(f)

@@ -123,12 +123,16 @@ func (mon *monitor) uncompactedHistory(ctx context.Context, view *state.View, di
 	return &health.History{Bytes: int64(history), Age: time.Since(milliseconds(since)), Compacted: view.Compacted > 0}, nil
 }
 
-// addServices adds the services that are down.
+// addServices adds the services that are down, or have a failing instance.
 func addServices(w *health.Workload, all []*services.Service, access state.Access) {
 	for _, s := range all {
 		key, end := services.Range(s.Name)
-		if s.Name != machines.Service && access.Read([]byte(key), []byte(end)) == nil && s.Down() {
+		switch {
+		case s.Name == machines.Service || access.Read([]byte(key), []byte(end)) != nil:
+		case s.Down():
 			w.DownServices = append(w.DownServices, s.Name)
+		case s.Count()[services.Failing] > 0:
+			w.DegradedServices = append(w.DegradedServices, s.Name)
 		}
 	}
 }

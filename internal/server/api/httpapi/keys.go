@@ -341,12 +341,20 @@ const (
 // matches returns at most limit keys that contain the text that a request names, how many keys were
 // searched, and after which one to continue, or "" at the end.
 func (r *reader) matches(l *state.Level, limit int) (found []state.LevelEntry, searched int, next string, err error) {
+	ignoreCase, err := r.Bool("ignore_case")
+	if err != nil {
+		return nil, 0, "", err
+	}
 	done, err := r.gate.Reads.StartRead(r.ctx, true)
 	if err != nil {
 		return nil, 0, "", err
 	}
 	defer done()
-	wanted := r.Params.Get("text")
+	fold := func(b []byte) []byte { return b }
+	if ignoreCase {
+		fold = bytes.ToLower
+	}
+	wanted := fold([]byte(r.Params.Get("text")))
 	from, end := 0, time.Now().Add(searchTime)
 	if r.Params.Has("after") {
 		from = l.Find(r.Params.Get("after") + "\x00")
@@ -361,7 +369,7 @@ func (r *reader) matches(l *state.Level, limit int) (found []state.LevelEntry, s
 			if err != nil {
 				return nil, 0, "", err
 			}
-			if strings.Contains(e.Key, wanted) || bytes.Contains(value, []byte(wanted)) {
+			if bytes.Contains(fold([]byte(e.Key)), wanted) || bytes.Contains(fold(value), wanted) {
 				found = append(found, e)
 			}
 			searched++

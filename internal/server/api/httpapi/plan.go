@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -95,7 +96,7 @@ func (p *planner) apply() error {
 	if p.Format != "" {
 		format = fileformat.Format(p.Format)
 	} else if !known {
-		format = folder.GuessFormat(p.Content)
+		format = guessFormat(p.Content)
 	}
 	doc, err := folder.Parse(p.Content, format, folder.Options{
 		Encoding: p.Encoding, Document: p.Document, Nested: p.Nested,
@@ -119,6 +120,17 @@ func (p *planner) apply() error {
 		return wanted || p.Prune || doc.Replaces(key[len(prefix):])
 	}
 	return p.applyTo(doc, plan.Folder{Prefix: prefix, Keys: p.walk(p.keys, prefix, "", needed)})
+}
+
+// envStart matches a text whose first line, apart from comments, is an assignment that YAML cannot read as a mapping.
+var envStart = regexp.MustCompile(`^(?:\s*#.*\n)*\s*(?:export )?\w+=(?:[^:\n]|:\S)*(?:\n|$)`)
+
+// guessFormat returns the format of pasted text.
+func guessFormat(text []byte) fileformat.Format {
+	if envStart.Match(text) {
+		return fileformat.Env
+	}
+	return folder.GuessFormat(text)
 }
 
 // put is apply for one key, whose value is the content.
@@ -275,6 +287,9 @@ func (p *planner) review(planned *plan.Plan) {
 	for c := range planned.ForReview() {
 		if c.Conflict != plan.None {
 			r.Conflicts++
+		}
+		if c.Delete {
+			r.Deletions++
 		}
 		if len(r.Changes) == reviewMax {
 			continue

@@ -143,8 +143,9 @@ func (a *API) releaseRoutes() []memberRoute {
 		{
 			Route: route.Route{
 				Pattern: "POST /api/v1/releases/abort", Name: "abortRollout", Summary: "Withdraw the candidate of the running rollout",
-				Parameters: []route.Parameter{folder}, Needs: needs(permission.ReadWrite),
-				Statuses: map[int]string{200: "The withdrawn release.", 409: "No rollout is running."},
+				Parameters: []route.Parameter{folder, route.Integer("release", "Proceed only if this release is being rolled out.")},
+				Needs:      needs(permission.ReadWrite),
+				Statuses:   map[int]string{200: "The withdrawn release.", 409: "No such rollout is running."},
 			},
 			handler: withFolder(s, s.abort), right: anyUser, subject: aboutPrefix,
 		},
@@ -272,9 +273,10 @@ func (s releases) approve(r *request, f publisher.Folder) (publisher.Approved, e
 }
 
 func (s releases) abort(r *request, f publisher.Folder) (w publisher.Withdrawal, err error) {
-	user, err := s.user(r)
-	if err == nil {
-		w.Release, err = f.Abort(r.Context(), user)
+	number, errRelease := r.Int("release", 0, 1, math.MaxInt64)
+	user, errUser := s.user(r)
+	if err = cmp.Or(errRelease, errUser); err == nil {
+		w.Release, err = f.Abort(r.Context(), user, number)
 	}
 	return w, err
 }

@@ -92,6 +92,7 @@ func (a *API) Routes() (all []route.Route) {
 	}
 	add("keys", browser{a.member}.keyRoutes())
 	add("keys", browser{a.member}.documentRoutes())
+	add("keys", leases{a.member}.leaseRoutes())
 	add("releases", a.releaseRoutes())
 	add("cluster", a.monitor.statusRoutes())
 	add("cluster", quotas{a.member}.quotaRoutes())
@@ -131,7 +132,10 @@ func (b browser) keyRoutes() []memberRoute {
 		{
 			Route: route.Route{
 				Pattern: "GET /api/v1/search", Name: "search", Summary: "Search names and values",
-				Parameters: []route.Parameter{prefix, route.Text("text", "Text to find.").Required(), after, limit, revision, hide},
+				Parameters: []route.Parameter{
+					prefix, route.Text("text", "Text to find.").Required(), route.Boolean("ignore_case", "Match letters in any case."),
+					after, limit, revision, hide,
+				},
 			},
 			handler: handle(b.search), right: anyUser, browses: true, subject: aboutPrefix,
 		},
@@ -149,7 +153,7 @@ func (b browser) keyRoutes() []memberRoute {
 		{
 			Route: route.Route{
 				Pattern: "GET /api/v1/deleted", Name: "deleted", Summary: "List deleted keys",
-				Parameters: []route.Parameter{prefix, offset, limit, revision, hide},
+				Parameters: []route.Parameter{prefix, route.Text("text", "Part of the key, in any case."), offset, limit, revision, hide},
 			},
 			handler: handle(b.deleted), right: anyUser, browses: true, subject: aboutPrefix,
 		},
@@ -206,6 +210,16 @@ func (b browser) documentRoutes() []memberRoute {
 				Body: body(apiclient.SyntaxRequest{}), Consistency: route.NoData,
 			},
 			handler: handle(b.syntax), right: anyUser,
+		},
+		{
+			Route: route.Route{
+				Pattern: "GET /api/v1/syntax/name", Name: "checkName", Summary: "Check the name of a service or queue",
+				Parameters: []route.Parameter{
+					route.Text("kind", "service or queue.").Required(), route.Text("name", "The name.").Required(),
+				},
+				Consistency: route.NoData,
+			},
+			handler: handle(checkName), right: anyUser,
 		},
 		{
 			Route: route.Route{

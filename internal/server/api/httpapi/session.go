@@ -58,7 +58,7 @@ func (ss sessions) sessionOf(user string) *apiclient.Session {
 		s.Console = "readonly"
 	}
 	if u, ok := users.User(user); ok && len(u.Roles) > 0 {
-		s.Roles = u.Roles
+		s.Roles, s.AuthRevision = u.Roles, uint64(users.Revision())
 	}
 	return s
 }

@@ -61,6 +61,7 @@ func (t Timeline) Run(ctx context.Context, term state.Term) error {
 		if first { // deferred to the first tick, because a new member has no name yet
 			event("leader", fmt.Sprintf("Term %d", term), "%s is the leader", nameOf(view, t.Self))
 			observeInitialMembers(last, event)
+			recallSilence(view, silent)
 		}
 		if asks > 0 {
 			asks--
@@ -150,20 +151,41 @@ func observe(before, now *state.View, event func(kind, text, title string, args 
 	}
 }
 
+// The titles of the events about the silence of a member.
+const (
+	titleSilent = "%s does not answer"
+	titleBack   = "%s answers again"
+)
+
+// recallSilence marks the members that an earlier leader has reported as silent, so that their return is an event.
+func recallSilence(v *state.View, silent map[state.MemberID]int) {
+	for _, m := range v.Members() {
+		gone, back := fmt.Sprintf(titleSilent, m.Name), fmt.Sprintf(titleBack, m.Name)
+		for _, e := range v.ClusterEvents() {
+			switch e.Title {
+			case gone:
+				silent[m.ID] = silentIntervals
+			case back:
+				delete(silent, m.ID)
+			}
+		}
+	}
+}
+
 // observeSilence reports members that stop responding, or respond again.
 func (t Timeline) observeSilence(v *state.View, silent map[state.MemberID]int, event func(kind, text, title string, args ...any)) {
 	for _, m := range v.Members() {
-		if m.ID == t.Self || m.Name == "" { // a member without a name has not started yet
+		if m.Name == "" { // a member without a name has not started yet
 			continue
 		}
-		if !t.Reachable(m.ID) {
+		if m.ID != t.Self && !t.Reachable(m.ID) {
 			if silent[m.ID]++; silent[m.ID] == silentIntervals {
-				event("member", "", "%s does not answer", m.Name)
+				event("member", "", titleSilent, m.Name)
 			}
 			continue
 		}
 		if silent[m.ID] >= silentIntervals {
-			event("member", "", "%s answers again", m.Name)
+			event("member", "", titleBack, m.Name)
 		}
 		delete(silent, m.ID)
 	}

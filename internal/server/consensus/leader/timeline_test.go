@@ -97,6 +97,38 @@ func TestTimeline_RecordsTimesAndEvents(t *testing.T) {
 	})
 }
 
+func TestTimeline_ReportsAReturnAfterALeaderChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.raiseFormat()
+		publish := state.Command{Kind: state.Publish, Request: &pb.Member{ID: 3, Name: "m3"}}
+		if err := c.propose(t.Context(), publish); err != nil {
+			t.Fatal(err)
+		}
+		for _, reachable := range []bool{false, false, true, true} { // each run is that of another leader
+			timeline := Timeline{
+				Self: 1, View: c.machine.View, Propose: c.propose, Log: slog.New(slog.DiscardHandler),
+				Reachable:  func(state.MemberID) bool { return reachable },
+				Leaderless: func(context.Context, state.Term) time.Duration { return 0 },
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 7500*time.Millisecond)
+			if err := timeline.Run(ctx, c.term); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatal(err)
+			}
+			cancel()
+		}
+		var titles []string
+		for _, e := range c.machine.View().ClusterEvents() {
+			if e.Kind == "member" {
+				titles = append(titles, e.Title)
+			}
+		}
+		if want := []string{"m3 has joined", "m3 does not answer", "m3 answers again"}; !slices.Equal(titles, want) {
+			t.Errorf("events: got %q, want %q", titles, want)
+		}
+	})
+}
+
 func TestTimeline_ReportsInitialMembersOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -41,14 +41,14 @@ func (v View) Versions(key []byte) iter.Seq[Version] {
 }
 
 // Deleted returns the deletions of keys in a span that do not exist at the revision of the view: the newest ones
-// below a revision, at most limit, newest first.
-func (v View) Deleted(span Span, below Revision, limit int) []Version {
+// below a revision whose keys match, at most limit, newest first.
+func (v View) Deleted(span Span, below Revision, limit int, matches func(key string) bool) []Version {
 	var found []Version
 	newest := func(a, b Version) int {
 		return cmp.Or(cmp.Compare(b.Revision, a.Revision), cmp.Compare(a.Key, b.Key))
 	}
 	v.records(span, "", func(r *record) bool {
-		if x := v.store.visible(r, v.Revision); x != nil && x.deleted && x.main > v.Compacted && x.main < below {
+		if x := v.store.visible(r, v.Revision); x != nil && x.deleted && x.main > v.Compacted && x.main < below && matches(r.key()) {
 			found = append(found, v.version(r, x))
 			if len(found) >= 2*limit {
 				slices.SortFunc(found, newest)

@@ -192,11 +192,12 @@ func TestVersions_DeletedAndDifferences(t *testing.T) {
 	expect("versions of c", versions(v, "c"), "c 6 0 bytes")
 
 	var deleted []string
-	for _, made := range v.At(7).Deleted(all, 8, 5) {
+	anyKey := func(string) bool { return true }
+	for _, made := range v.At(7).Deleted(all, 8, 5, anyKey) {
 		deleted = append(deleted, describe(made))
 	}
 	expect("deleted at 7", deleted, "a 7 deleted", "b 5 deleted")
-	if found := v.At(7).Deleted(all, 7, 1); len(found) != 1 || found[0].Key != "b" {
+	if found := v.At(7).Deleted(all, 7, 1, anyKey); len(found) != 1 || found[0].Key != "b" {
 		t.Errorf("deleted below 7: %v", found)
 	}
 
