@@ -100,6 +100,7 @@ paths:
       x-consistency: linearizable
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
+        - {name: text, in: query, schema: {type: string}, description: 'Part of the key, in any case.'}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
@@ -435,6 +436,50 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         "429":
           description: A quota is reached.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /leases:
+    get:
+      operationId: listLeases
+      tags: [keys]
+      summary: Search the leases whose keys the caller may read
+      x-permission: [any user]
+      x-consistency: linearizable
+      parameters:
+        - {name: text, in: query, schema: {type: string}, description: 'Part of a hexadecimal ID or of an attached key, in any case.'}
+        - {name: id, in: query, schema: {type: string}, description: Only the lease with this hexadecimal ID.}
+        - {name: offset, in: query, schema: {type: integer, format: int64}, description: Leases to skip.}
+        - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Leases in the response, at most 1000.'}
+        - {name: Kvorum-Current, in: header, schema: {type: boolean}, description: 'If false, a member responds also without a quorum, and marks stale data.'}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
+          content: {application/json: {schema: {$ref: '#/components/schemas/LeasePage'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /leases/{id}:
+    delete:
+      operationId: revokeLease
+      tags: [keys]
+      summary: Revoke a lease, unless its keys have changed
+      x-permission: [any user]
+      x-consistency: write
+      parameters:
+        - {name: id, in: path, required: true, schema: {type: string}, description: Hexadecimal ID.}
+        - {name: digest, in: query, required: true, schema: {type: string}, description: The field digest of the lease.}
+      responses:
+        "200":
+          description: The revoked lease.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Lease'}}}
+        "403":
+          description: The caller may not read and write all of its keys.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "404":
+          description: There is no such lease.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "409":
+          description: Its keys have changed.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /locks:
@@ -1054,12 +1099,13 @@ paths:
       x-consistency: write
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: release, in: query, schema: {type: integer, format: int64}, description: Proceed only if this release is being rolled out.}
       responses:
         "200":
           description: The withdrawn release.
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseWithdrawal'}}}
         "409":
-          description: No rollout is running.
+          description: No such rollout is running.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/approve:
@@ -1328,6 +1374,7 @@ paths:
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
         - {name: text, in: query, required: true, schema: {type: string}, description: Text to find.}
+        - {name: ignore_case, in: query, schema: {type: boolean}, description: Match letters in any case.}
         - {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
@@ -1572,6 +1619,23 @@ paths:
             Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/SyntaxResult'}}}
         default: {$ref: '#/components/responses/Error'}
+  /syntax/name:
+    get:
+      operationId: checkName
+      tags: [keys]
+      summary: Check the name of a service or queue
+      x-permission: [any user]
+      x-consistency: none
+      parameters:
+        - {name: kind, in: query, required: true, schema: {type: string}, description: service or queue.}
+        - {name: name, in: query, required: true, schema: {type: string}, description: The name.}
+      responses:
+        "200":
+          description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
+          content: {application/json: {schema: {$ref: '#/components/schemas/SyntaxResult'}}}
+        default: {$ref: '#/components/responses/Error'}
   /token-keys/drop:
     post:
       operationId: dropTokenKeys
@@ -1781,7 +1845,7 @@ components:
       type: object
       properties:
         after: {type: string, format: byte, description: The next field of the previous page.}
-        format: {type: string, enum: [yaml, json]}
+        format: {type: string, enum: [yaml, json, env]}
         keys: {type: array, items: {type: string, format: byte}, description: Only these keys.}
         nested: {type: boolean}
         prefix: {type: string, format: byte}
@@ -1999,6 +2063,24 @@ components:
         offset: {type: integer, format: int64}
         revision: {type: integer, format: int64}
         total: {type: integer, format: int64, description: The number of entries in all pages.}
+    Lease:
+      type: object
+      required: [id, granted_seconds, remaining_seconds, overdue, keys, first_keys, digest, revocable]
+      properties:
+        digest: {type: string, description: Changes when a key is attached or detached.}
+        first_keys: {type: array, items: {type: string, format: byte}, description: At most 8.}
+        granted_seconds: {type: integer, format: int64}
+        id: {type: string, description: Hexadecimal.}
+        keys: {type: integer, format: int64, description: The number of attached keys.}
+        overdue: {type: boolean, description: It was not renewed for half of its TTL.}
+        remaining_seconds: {type: integer, format: int64}
+        revocable: {type: boolean, description: The caller may write all of its keys.}
+    LeasePage:
+      type: object
+      required: [total, leases]
+      properties:
+        leases: {type: array, items: {$ref: '#/components/schemas/Lease'}, description: Overdue leases first.}
+        total: {type: integer, format: int64, description: The number of leases that match.}
     Lock:
       type: object
       required: [name, revision, limit, holders, waiting, waiters]
@@ -2112,6 +2194,7 @@ components:
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/PlannedChange'}, description: The first 500 changes.}
         conflicts: {type: integer, format: int64}
+        deletions: {type: integer, format: int64, description: The number of keys that an apply or a restore deletes.}
         invalid: {type: boolean, description: 'A .json, .yaml or .toml value does not parse, so there are no steps without force.'}
         keys: {type: integer, format: int64, description: The number of keys that change; a moved key counts once.}
         later: {type: integer, format: int64}
@@ -2461,6 +2544,7 @@ components:
       required: [id, status, since, addr, host, port, weight, tags, meta]
       properties:
         addr: {type: string}
+        failing: {type: string}
         foreign: {type: boolean}
         host: {type: string}
         id: {type: string}
@@ -2508,6 +2592,7 @@ components:
       required: [auth, user, roles, console]
       properties:
         auth: {type: boolean, description: Authentication is enabled.}
+        auth_revision: {type: integer, format: int64, description: 'After a login: changes with any user, role or permission.'}
         console: {type: string, enum: ["on", readonly]}
         members: {type: integer, format: int64, description: 'Without a leader: the number of voters.'}
         roles: {type: array, items: {type: string}}

@@ -39,7 +39,7 @@ func TestLargeFolder_IsCompletedAndScrollsOnAPhone(t *testing.T) {
 	p := open(t, cluster.Endpoints()[0], "#/overview")
 	p.click("Find a key")
 	p.fill("A path", "/big/119")
-	p.click("/big/1199")
+	p.click("/big/1198")
 	p.seesNo("Type a path")
 
 	p.do(chromedp.EmulateViewport(390, 844))
