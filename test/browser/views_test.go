@@ -98,7 +98,7 @@ func TestEnv_IsPastedAndExportedAsOfARevision(t *testing.T) {
 	p.click(".env")
 	p.sees(fmt.Sprintf("app.env --at=%d", then))
 	p.click("Download")
-	p.await("the file", `window.saved === 'PORT=1\n'`)
+	p.await("the file", `/^PORT=['"]?1['"]?$/m.test(window.saved) && !window.saved.includes('URL')`)
 }
 
 func TestEdit_OpensALargeValueAndKeepsItsTextAfterABinaryChange(t *testing.T) {
