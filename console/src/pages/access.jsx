@@ -429,9 +429,9 @@ function RoleForm({ role, users, close }) {
     return (
       <Ask key="remove" title={`Delete the role ${role.name}?`} action="Delete" danger write={remove} close={close}>
         <p>
-          {holders.length ? `These users lose its permissions immediately: ${holders.join(', ')}.` : 'No user has it.'}{' '}
-          This cannot be undone.
+          {holders.length ? `These users lose its permissions immediately: ${holders.join(', ')}.` : 'No user has it.'}
         </p>
+        <p>This cannot be undone.</p>
       </Ask>
     );
   }

@@ -166,8 +166,8 @@ export const SaveOptions = ({ saving, focus, owner = saving.owner }) => (
 const FailedBefore = ({ saving: { repeats, decide }, repeated }) => (
   <>
     <p class="error banner" role="alert">
-      These changes have failed in the rollout of release {repeated.release} of <FolderLink folder={repeated.folder} />:{' '}
-      <Text text={repeated.reason} />
+      These changes have failed in the rollout of release {repeated.release} of{' '}
+      <FolderLink folder={repeated.folder} />: <Text text={repeated.reason} />
     </p>
     <label class="check banner warn">
       <input type="checkbox" checked={repeats} onChange={e => decide({ repeats: e.target.checked })} />
