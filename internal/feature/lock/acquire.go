@@ -148,7 +148,11 @@ func (c *contender) acquire(ctx context.Context) (Grant, error) {
 	rejected, _ := errors.AsType[*kvstore.Error](err)
 	conflict := rejected != nil && rejected.Status == http.StatusConflict
 	if err != nil && (c.Ticket == "" || conflict) {
-		_ = revoke(ctx, s, c.grant.Lease, c.Timeout) // otherwise the lease expires
+		timeout := c.Timeout
+		if c.spare != nil && c.grant.Token == 0 { // no call has succeeded, as when begin fails
+			timeout = settleTime
+		}
+		_ = revoke(ctx, s, c.grant.Lease, timeout) // otherwise the lease expires
 	}
 	if errors.Is(err, ErrLost) {
 		err = c.explainLoss(ctx)

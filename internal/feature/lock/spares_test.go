@@ -158,3 +158,24 @@ func TestSpares_ARevokedSpareDoesNotFailALock(t *testing.T) {
 		}
 	})
 }
+
+func TestSpares_ARequestEndsSoonAfterItsContext(t *testing.T) {
+	withStore(t, func(t *testing.T, s *memstore.Store) {
+		hangs := false
+		client := s.Client(func(c memstore.Call) error {
+			if hangs {
+				<-c.Context.Done()
+				return c.Context.Err()
+			}
+			return c.Execute()
+		})
+		r, _ := leaveSpare(t, client)
+		r.TTL, hangs = ttl, true
+		ctx, cancel := context.WithTimeout(t.Context(), settleTime)
+		defer cancel()
+		began := time.Now()
+		if _, err := Hold(ctx, client, r); err == nil || time.Since(began) > 2*settleTime {
+			t.Errorf("the request has returned %v after %v", err, time.Since(began))
+		}
+	})
+}
