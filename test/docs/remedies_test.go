@@ -49,6 +49,7 @@ func TestRestorePrefix_FromASnapshot(t *testing.T) {
 		"/app/ --backup state.db --at 2":    "has only one state",
 		"/app/ --backup state.db --until 2": "until",
 		"/app/ --backup damaged.db":         "Nothing was changed",
+		"/app/ --backup state.db --at ''":   "--at is empty",
 		"/app/ --backup missing":            "missing",
 		"/app/ --at 2 --identity key":       "require --backup",
 	} {

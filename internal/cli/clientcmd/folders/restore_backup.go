@@ -45,6 +45,8 @@ func (b *backupFlags) load(cmd *cobra.Command, prefix, at string) (*cli.SavedFol
 		return nil, exit.BadArgsf("--identity and --history require --backup")
 	case o.From.Location == "" && at == "":
 		return nil, exit.BadArgsf("--at is missing: %s", timeparse.PointHelp)
+	case cmd.Flags().Changed("at") && at == "":
+		return nil, exit.BadArgsf("--at is empty")
 	case o.From.Location == "":
 		return nil, nil
 	case at != "":
