@@ -28,8 +28,8 @@ const appearanceOf = finding => (finding.level === 'bad' ? 'bad' : needsAttentio
 
 /** A plain command of kvorum that connects to the cluster, and names no member. */
 const clientCommand = new RegExp(
-  '^kvorum (?!.*--endpoints)(?=(?:alarm|backup now|compact|defrag|lease|machines|member|queues|quota|release|role|' +
-    'services|top|user)\\b)([^#|;&\\n]*)$',
+  '^kvorum (?!.*--endpoints)(?=(?:alarm|auth|backup now|cert list|compaction|defrag|doctor|events|follow promote|' +
+    'lease|machines|member|queues|quota|release|role|services|status|top|user)\\b)([^#|;&\\n]*)$',
 );
 
 /** @param {string} command */

@@ -125,7 +125,7 @@ func TestStages_OfAFolderApplyToEachChangeAndArePictured(t *testing.T) {
 	p.cannotClick("Move")
 	p.click("Bypass the stages")
 	p.click("Move")
-	p.sees("written.")
+	p.sees("Moved 1 key.")
 
 	p.address("#/releases/shop/")
 	p.click("Change stages")

@@ -144,13 +144,16 @@ function Row({ lease, revoke }) {
 
 /**
  * The dialog that revokes a lease. If the server refuses because the keys have changed, it shows the new ones.
- * children explain further consequences.
- * @param {{ id: string, title: string, action: string, close: () => void, reload: () => void, children?: any }} props
+ * With holds, it offers the lease only while that key is attached. children explain further consequences.
+ * @param {{
+ *   id: string, holds?: string, title: string, action: string, close: () => void, reload: () => void, children?: any,
+ * }} props
  */
-export function Revoke({ id, title, action, close, reload, children }) {
-  const shown = useResult(() => api('leases', { id }), []);
-  /** @type {Lease | undefined} */
-  const lease = shown.value?.leases[0];
+export function Revoke({ id, holds, title, action, close, reload, children }) {
+  const shown = useResult(() => api('leases', holds ? { text: holds } : { id }), []);
+  /** @type {Lease[]} */
+  const found = shown.value?.leases ?? [];
+  const lease = found.find(other => !holds || other.id === id);
   const [confirmed, confirmation] = useConfirmation(lease?.keys ?? 0);
   const write = async () => {
     try {
@@ -172,7 +175,7 @@ export function Revoke({ id, title, action, close, reload, children }) {
       ) : lease ? (
         <DeletedKeys lease={lease} />
       ) : (
-        <p>The lease has ended, or you may not read all of its keys.</p>
+        <p>{holds ? 'The lock was released' : 'The lease has ended'}, or you may not read all keys of the lease.</p>
       )}
       {confirmation}
       <Command command={kvorum(`lease revoke ${id}`)} />

@@ -63,7 +63,7 @@ class Feed {
     this.rates.push(0);
     for (const [name, folder] of this.folders) {
       folder.rate = folder.rate * 0.6 + folder.count * 0.4;
-      if (!folder.count) folder.row = null;
+      if (folder.rate <= BUSY && folder.count <= 2 * BUSY) folder.row = null;
       folder.count = 0;
       if (folder.rate < 0.05) this.folders.delete(name);
     }

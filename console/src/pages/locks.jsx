@@ -127,8 +127,9 @@ export function Locks() {
 function Release({ lock, holder, close, reload }) {
   const id = holder.id ?? '';
   const [next] = lock.waiters;
+  // A client may have passed the lease on to another lock since the list was loaded.
   return (
-    <Revoke id={id} title={`Release ${lock.name}?`} action="Release" close={close} reload={reload}>
+    <Revoke id={id} holds={holder.key} title={`Release ${lock.name}?`} action="Release" close={close} reload={reload}>
       <Client entry={holder} /> loses the lock immediately and may not notice. If it is still working, two programs may
       work at the same time.{' '}
       {next && (

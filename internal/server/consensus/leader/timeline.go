@@ -112,7 +112,7 @@ func observeInitialMembers(first *state.View, event func(kind, text, title strin
 	}
 	for _, m := range first.Members() {
 		if m.Name != "" {
-			event("member", "", "%s has joined", m.Name)
+			event("member", "", titleJoined, m.Name)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func observe(before, now *state.View, event func(kind, text, title string, args 
 		was, _ := before.Member(m.ID)
 		switch {
 		case m.Name != "" && was.Name == "":
-			event("member", "", "%s has joined", m.Name)
+			event("member", "", titleJoined, m.Name)
 		case was.Learner && !m.Learner:
 			event("member", "It had caught up.", "%s is a voting member", nameOf(now, m.ID))
 		}
@@ -151,8 +151,9 @@ func observe(before, now *state.View, event func(kind, text, title string, args 
 	}
 }
 
-// The titles of the events about the silence of a member.
+// The titles of the events that show whether a member is silent.
 const (
+	titleJoined = "%s has joined"
 	titleSilent = "%s does not answer"
 	titleBack   = "%s answers again"
 )
@@ -165,7 +166,7 @@ func recallSilence(v *state.View, silent map[state.MemberID]int) {
 			switch e.Title {
 			case gone:
 				silent[m.ID] = silentIntervals
-			case back:
+			case back, fmt.Sprintf(titleJoined, m.Name): // a replacement may have the same name
 				delete(silent, m.ID)
 			}
 		}
