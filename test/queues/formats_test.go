@@ -30,7 +30,7 @@ func TestRequests_AreExecutedOnceAcrossTheUpgradeToFormat12(t *testing.T) {
 
 		m.Flags = append(m.Flags, "--hold-format=false")
 		m.Restart()
-		m.AwaitLog("raised the format", "12")
+		m.AwaitLog("raised the format", "format=12")
 		as("single").Want("POST queues/q", "first", 200, `"id":1,`)
 		if again := as("take").Want("POST queues/q/take?ttl=600", "", 200, "first").Claim("q"); again != claim {
 			t.Errorf("the repeated take has the claim %s, want %s", again, claim)
@@ -51,7 +51,7 @@ func TestBatch_RejectsTheRequestIDOfAnother(t *testing.T) {
 	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
 		u := c.User().With("Idempotency-Key", "k")
 		u.Want("POST queues/q/jobs", `{"jobs":[{"body":"a"},{"body":"b"}]}`, 200, `"id":2`)
-		u.Want("POST queues/q/jobs", `{"jobs":[{"body":"a"},{"body":"c"}]}`, 422, "")
+		u.Want("POST queues/q/jobs", `{"jobs":[{"body":"a"},{"body":"c"}]}`, 400, "different request")
 		u.Want("GET queues/q", "", 200, `"total":2,`)
 	})
 }

@@ -92,3 +92,14 @@ func DelayOf(ctx context.Context) func(Point) {
 	}
 	return func(Point) {}
 }
+
+type earlyHoldKey struct{}
+
+// WithEarlyHold returns a context in which a member honors --hold-format even while it bootstraps a cluster. That cluster then has the
+// data format of the last release.
+func WithEarlyHold(ctx context.Context) context.Context {
+	return context.WithValue(ctx, earlyHoldKey{}, true)
+}
+
+// HoldsEarly reports whether a context comes from WithEarlyHold.
+func HoldsEarly(ctx context.Context) bool { return ctx.Value(earlyHoldKey{}) != nil }

@@ -14,7 +14,7 @@ import (
 
 // formatHold is whether this member keeps the cluster from raising its format.
 type formatHold struct {
-	bootstraps bool // this member is one of a new cluster's initial members, at its first start
+	bootstraps atomic.Bool // this member is one of a new cluster's initial members, at its first start
 	wanted     atomic.Bool
 	changed    chan struct{} // capacity 1: announceHold may have work
 }
@@ -26,7 +26,7 @@ func (h *formatHold) set(hold bool) {
 
 // holds reports whether this member prevents format upgrades. The flag is ignored in the run that bootstraps a cluster,
 // which has no earlier version to roll back to.
-func (h *formatHold) holds() bool { return h.wanted.Load() && !h.bootstraps }
+func (h *formatHold) holds() bool { return h.wanted.Load() && !h.bootstraps.Load() }
 
 // inheritsHold reports whether a removed member still holds the format.
 func inheritsHold(v *state.View) bool {

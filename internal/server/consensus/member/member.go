@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/server/consensus/leader"
 	"github.com/kvorum/kvorum/internal/server/storage/watch"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 )
 
 // Member is one member of a cluster. Package api serves it as its Backend.
@@ -60,6 +61,9 @@ type Member struct {
 // Run runs the member until ctx ends or something fails, and closes it. It
 // returns ErrRemoved if the member was removed from its cluster.
 func (m *Member) Run(ctx context.Context) error {
+	if simhook.HoldsEarly(ctx) {
+		m.hold.bootstraps.Store(false)
+	}
 	return m.storage.supervise(ctx, m.run, func() { m.hub.End(fault.Stopped) })
 }
 

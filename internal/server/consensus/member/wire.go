@@ -26,7 +26,8 @@ func wire(o Options, storage *storage) *Member {
 	}
 	n := &m.node
 
-	m.hold = &formatHold{bootstraps: o.Fresh && len(o.Genesis.Members) > 0, changed: make(chan struct{}, 1)}
+	m.hold = &formatHold{changed: make(chan struct{}, 1)}
+	m.hold.bootstraps.Store(o.Fresh && len(o.Genesis.Members) > 0)
 	m.hold.set(o.HoldFormat)
 	file := lineageFile(o.logOptions().WAL)
 	file.FS = guardedFS{o.FS, storage.lost}

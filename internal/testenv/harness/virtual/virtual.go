@@ -9,6 +9,7 @@ import (
 	"github.com/kvorum/kvorum/internal/config"
 	"github.com/kvorum/kvorum/internal/server"
 	"github.com/kvorum/kvorum/internal/system/resolve"
+	"github.com/kvorum/kvorum/internal/system/simhook"
 	"github.com/kvorum/kvorum/internal/testenv/memnet"
 	"github.com/kvorum/kvorum/internal/transport/socket"
 )
@@ -38,7 +39,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		return nil, err
 	}
 	ctx = socket.WithListen(resolve.WithNetwork(ctx, o.Sockets.Dial), o.Sockets.Listen)
-	ctx, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(simhook.WithEarlyHold(ctx)))
 	s := &Server{stop: stop, ready: make(chan struct{}), exited: make(chan struct{})}
 	ready := func() {
 		close(s.ready)
