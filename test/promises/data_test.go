@@ -39,7 +39,7 @@ import (
 // TestData opens what earlier versions have stored in testdata/data, and compares the content with what each version returned
 // itself. A sample is named after a release, or after the first commit of a format:
 //
-//	state formats 1 to 11   cb55ea2 80d01cb d013f3d bf7736a 80faf93 fd4b352 93d2708 1881f7d 8a61c0c 57b1032 356df90
+//	state formats 1 to 12   cb55ea2 80d01cb d013f3d bf7736a 80faf93 fd4b352 93d2708 1881f7d 8a61c0c 57b1032 356df90 1f9e2e0
 //	0.1.0 and 0.4.0         0b320a4 396267e
 //	wal/history             b35861c
 //	etcd's layout           1155288

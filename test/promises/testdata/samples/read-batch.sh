@@ -1,4 +1,4 @@
-# Opens what make-batch.sh has stored: a log with the commands of state format 12.
+# Opens what make-batch.sh has stored: a log with the commands of state format 12 (1f9e2e0).
 . "$TESTDATA/samples/common.sh"
 unpack
 sample_member batch
