@@ -13,7 +13,7 @@ import (
 
 // costOfAJob returns the calls that a job causes at the members, and its transactions, while each proxy has an idle worker.
 func costOfAJob(t *testing.T, members, proxies int) (calls, transactions float64) {
-	const jobs = 20
+	const jobs, interval = 20, 200 * time.Millisecond
 	cluster.Virtual(t, cluster.Options{Members: members}, func(t *testing.T, c *cluster.Cluster) {
 		handled := make(chan struct{}, jobs)
 		for range proxies {
@@ -25,13 +25,15 @@ func costOfAJob(t *testing.T, members, proxies int) (calls, transactions float64
 		producer := c.User().Client()
 		time.Sleep(time.Second)
 		measure := func(sign float64) {
-			calls += sign * (c.Total("grpc_server_started_total") - c.Total(`grpc_server_started_total{grpc_method="Check"`)) / jobs
+			calls += sign * c.Total("grpc_server_started_total") / jobs
 			transactions += sign * c.Total("etcd_mvcc_txn_total") / float64(members) / jobs
 		}
-		measure(-1)
+		measure(+1) // subtracts what the same time costs without jobs, such as the health checks of the proxies
+		time.Sleep(jobs * interval)
+		measure(-2)
 		for i := range jobs {
 			must(t, errorOf(producer.Enqueue(within(t), "mail", nil, nil)))
-			time.Sleep(200 * time.Millisecond)
+			time.Sleep(interval)
 			if len(handled) != i+1 {
 				t.Fatalf("%d of %d jobs were handled", len(handled), i+1)
 			}

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
@@ -133,6 +135,11 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 	}
 	defer time.AfterFunc(time.Until(deadline)+takeSlack, func() { endWait(errTakeOverdue) }).Stop()
 	send(waiting, time.Until(deadline))
+	if status.Code(err) == codes.Unavailable && waiting.Err() == nil {
+		// The pool tries each member once, but a wait may outlast a restart of all of them.
+		t.IsRepetition = true
+		send(waiting, time.Until(deadline))
+	}
 	switch cause := context.Cause(waiting); {
 	case err != nil && cause == errTakeOverdue:
 		t.IsRepetition = true
