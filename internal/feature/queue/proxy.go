@@ -100,6 +100,10 @@ func (q *queue) takeAtMember(ctx context.Context, c Caller, t Take) (*Claim, err
 
 // forwardTake sends a request to a member, with the wait and the ID of t. It also returns the value of extension.ResultHeader, if there is one.
 func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.TakeRequest, t Take) (r *queuepb.TakeResponse, result string, err error) {
+	if !q.module.life.Admit() {
+		return nil, "", route.ErrStopping
+	}
+	defer q.module.life.Done()
 	arrived, id := time.Now(), cmp.Or(t.ID, requestid.New()) // with an ID, the failure of a member costs no attempt
 	send := func(ctx context.Context, wait time.Duration) {
 		if ctx = (RequestID{Text: id}).attach(ctx); t.IsRepetition {
@@ -115,9 +119,25 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 		}
 	}
 
+	// A caller without an ID cannot ask for a lost claim. So the proxy learns the outcome even if that caller leaves, and returns its job.
+	sendWithoutWait := func() {
+		if t.ID != "" {
+			send(ctx, 0)
+			return
+		}
+		detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+		defer cancel()
+		if send(detached, 0); ctx.Err() != nil {
+			if receipt, invalid := ParseReceipt(r.GetReceipt()); invalid == nil {
+				_, _ = q.release(detached, c, receipt, Release{Interrupted: true}) // after an error, the claim expires
+			}
+			r, err = nil, ctx.Err()
+		}
+	}
+
 	// A repetition must not wait for a slot, since the claim of an earlier attempt may expire meanwhile.
 	if t.Wait == 0 || (t.IsRepetition && len(q.forwarded) == cap(q.forwarded)) {
-		if send(ctx, 0); t.Wait == 0 || err != nil || r.Receipt != "" {
+		if sendWithoutWait(); t.Wait == 0 || err != nil || r.Receipt != "" {
 			return r, result, err
 		}
 	}
@@ -140,12 +160,13 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 		t.IsRepetition = true
 		send(waiting, time.Until(deadline))
 	}
-	switch cause := context.Cause(waiting); {
-	case err != nil && cause == errTakeOverdue:
-		t.IsRepetition = true
-		send(ctx, 0)
-	case err != nil && cause != nil:
-		err = cause
+	if cause := context.Cause(waiting); err != nil && cause != nil {
+		if t.IsRepetition = true; cause == errTakeOverdue || t.ID == "" {
+			sendWithoutWait()
+		}
+		if cause != errTakeOverdue && r.GetReceipt() == "" {
+			err = cause
+		}
 	}
 	return r, result, err
 }
