@@ -641,7 +641,7 @@ paths:
     delete:
       operationId: deleteQueue
       tags: [queues]
-      summary: Delete a queue with all its jobs
+      summary: Delete a queue with all its jobs, page by page
       x-permission: [readwrite --queue NAME]
       x-consistency: write
       parameters:
@@ -831,6 +831,21 @@ paths:
           description: There is no such dead job.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
+  /queues/{name}/delayed:
+    get:
+      operationId: listDelayed
+      tags: [queues]
+      summary: List the delayed jobs
+      x-permission: [read --queue NAME]
+      x-consistency: linearizable
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
+        - {name: after, in: query, schema: {type: integer, format: int64}, description: The next field of the previous page.}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/QueuePage'}}}
+        default: {$ref: '#/components/responses/Error'}
   /queues/{name}/jobs:
     post:
       operationId: enqueueBatch
@@ -859,6 +874,26 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /queues/{name}/jobs/{id}:
+    delete:
+      operationId: cancelJob
+      tags: [queues]
+      summary: Delete a waiting or delayed job
+      x-permission: [readwrite --queue NAME]
+      x-consistency: write
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
+        - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/QueueCount'}}}
+        "404":
+          description: There is no such job.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "409":
+          description: The job is claimed or dead.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
     get:
       operationId: getJob
       tags: [queues]
@@ -938,6 +973,21 @@ paths:
         "429":
           description: A quota is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /queues/{name}/waiting:
+    get:
+      operationId: listWaiting
+      tags: [queues]
+      summary: List the waiting jobs
+      x-permission: [read --queue NAME]
+      x-consistency: linearizable
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
+        - {name: after, in: query, schema: {type: integer, format: int64}, description: The next field of the previous page.}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/QueuePage'}}}
         default: {$ref: '#/components/responses/Error'}
   /quotas:
     get:
@@ -2237,6 +2287,7 @@ components:
       required: [enqueued, size, attempts, max_attempts]
       properties:
         attempts: {type: integer, format: int64}
+        due: {type: string, format: date-time}
         enqueued: {type: string, format: date-time}
         error: {type: string}
         id: {type: integer, format: int64}

@@ -42,7 +42,7 @@ var failoverScripts = []string{
 	kvorum lock l true; kvorum elect e me -- true; kvorum locks`,
 	`kvorum enqueue q x; kvorum queues; kvorum queues show q; kvorum queues cat q 1; kvorum work q --drain -- true`,
 	`kvorum enqueue r x; kvorum queues claims r; kvorum queues dead r; kvorum queues retry r all; kvorum queues discard r all
-	kvorum queues delete r`,
+	kvorum queues waiting r; kvorum queues delayed r; kvorum queues cancel r 1; kvorum queues delete r`,
 	`kvorum user add u:p; kvorum role add r; kvorum role grant-permission r read k; kvorum user grant-role u r
 	kvorum auth can u read k; kvorum user get u; kvorum user list; kvorum role get r; kvorum role list
 	echo q | kvorum user passwd u --interactive=false; kvorum user suspend u; kvorum user resume u

@@ -63,6 +63,7 @@ var failingCommands = []string{
 	"apply a.yaml /a/", "export /a/", "cp /a/ /b/", "mv /a/ /b/", "sync /a/ out --once",
 	"release list /a/", "release show /a/ 1", "release rollback /a/ 1 --yes", "release abort /a/", "release approve /a/",
 	"drain web/a", "enqueue q job", "queues show q", "queues claims q", "queues dead q", "queues cat q 1",
+	"queues waiting q", "queues delayed q", "queues cancel q 1",
 	"queues retry q", "queues discard q all", "queues delete q", "quota set /a/ --keys 9", "quota delete /a/",
 	"member add m3 --peer-urls http://127.87.1.9:380", "member promote 1", "member remove m9 --if-exists",
 	"member update 1 --peer-urls http://127.87.1.9:380", "downgrade validate 3.6", "downgrade enable 3.6",

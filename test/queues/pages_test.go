@@ -13,6 +13,18 @@ import (
 	"github.com/kvorum/kvorum/test/internal/cluster"
 )
 
+func TestQueues_ListWaitingJobsInPages(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		u := c.User()
+		u.WithInput(strings.Repeat("job\n", 250)).Run("enqueue mail --lines")
+		u.Exits(0, "use --after 100.", "queues waiting mail")
+		u.Exits(0, `"next":230`, "queues waiting mail --after 100 --limit 130 -w json")
+		u.Start("queues waiting mail --after 248").Ends(0, `^JOB.*\n249 .*\n250 .*\n$`)
+		u.Exits(128, "positive", "queues waiting mail --limit 0")
+		u.Exits(128, "one job", "queues cancel mail all")
+	})
+}
+
 // A round trip takes 0.4 s, so each command needs several times its timeout.
 func TestQueues_ApplyTheTimeoutToEachPage(t *testing.T) {
 	const pages, timeout = 8, " --command-timeout 2s"

@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -50,7 +51,7 @@ func Get(ctx context.Context, s kvstore.Store, name string) (Info, error) {
 // PageMax is the largest number of jobs in a Page.
 const PageMax = 100
 
-// Page is a part of the dead or claimed jobs.
+// Page is a part of the jobs in one state.
 type Page struct {
 	Jobs []Job `json:"jobs"`
 	Next int64 `json:"next,omitempty"` // the value of after for the next page; 0 on the last
@@ -84,20 +85,58 @@ func Dead(ctx context.Context, s kvstore.Store, name string, after int64) (Page,
 
 // Claimed returns the claimed jobs with an ID above after.
 func Claimed(ctx context.Context, s kvstore.Store, name string, after int64) (Page, error) {
-	k := keysOf(name)
-	p, err := readPage(ctx, s, k, queueplan.Claims, after)
+	return readHeld(ctx, s, keysOf(name), queueplan.Claims, after)
+}
+
+// Delayed returns the delayed jobs with an ID above after.
+func Delayed(ctx context.Context, s kvstore.Store, name string, after int64) (Page, error) {
+	return readHeld(ctx, s, keysOf(name), queueplan.Delays, after)
+}
+
+// readHeld returns the jobs that a page of claims or delays refers to.
+func readHeld(ctx context.Context, s kvstore.Store, k queueplan.Keys, folder string, after int64) (Page, error) {
+	p, err := readPage(ctx, s, k, folder, after)
 	if err != nil || len(p.Jobs) == 0 {
 		return p, err
 	}
 	var gets []txn.Op
-	for _, claim := range p.Jobs {
-		gets = append(gets, txn.Get(k.Of(queueplan.Jobs, claim.ID)))
+	for _, hold := range p.Jobs {
+		gets = append(gets, txn.Get(k.Of(queueplan.Jobs, hold.ID)))
 	}
 	read, _, err := txn.Read(ctx, s, gets...)
-	p.Jobs = p.Jobs[:0]
-	for _, r := range read {
-		if pair := txn.First(r); pair != nil {
-			p.Jobs = append(p.Jobs, jobOf(k.IDOf(queueplan.Jobs, string(pair.Key)), pair.Value))
+	jobs := []Job{}
+	for i, r := range read {
+		if pair, hold := txn.First(r), p.Jobs[i]; pair != nil {
+			job := jobOf(hold.ID, pair.Value)
+			job.Due, _ = time.Parse(time.RFC3339Nano, string(hold.stored.Value)) // only a delay may have that value
+			jobs = append(jobs, job)
+		}
+	}
+	return Page{Jobs: jobs, Next: p.Next}, err
+}
+
+// Waiting returns the free jobs with an ID above after. It skips any number of claimed and delayed jobs in a few reads.
+func Waiting(ctx context.Context, s kvstore.Store, name string, after int64) (Page, error) {
+	k := keysOf(name)
+	f := newFinder(ctx, s, k)
+	read := f.Read
+	f.Cursor, f.Read = after+1, func(ranges ...queueplan.Range) ([]queueplan.Result, error) { // hides the earlier jobs
+		for i, r := range ranges {
+			for _, folder := range []string{queueplan.Jobs, queueplan.Claims, queueplan.Delays} {
+				if strings.HasPrefix(r.Key, k.Folder(folder)) {
+					ranges[i].Key = min(max(r.Key, k.Of(folder, after+1)), r.End)
+				}
+			}
+		}
+		return read(ranges...)
+	}
+	free, err := f.Find(PageMax)
+	p := Page{Jobs: []Job{}}
+	for _, pair := range free[:min(len(free), PageMax)] {
+		value, _ := pair.Value() // the read has loaded all values
+		job := jobOf(k.IDOf(queueplan.Jobs, pair.Key), value)
+		if p.Jobs, p.Next = append(p.Jobs, job), job.ID; int64(len(p.Jobs)) >= f.Free {
+			p.Next = 0
 		}
 	}
 	return p, err

@@ -5,12 +5,11 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
@@ -18,6 +17,9 @@ import (
 
 // ListMax is the largest number of queues in a Listing.
 const ListMax = 1000
+
+// listReadsMax is the number of queues that a listing reads concurrently.
+const listReadsMax = 50
 
 // Listing is the state of all queues.
 type Listing struct {
@@ -52,28 +54,48 @@ func listVisible(ctx context.Context, host, caller kvstore.Store, user string, l
 
 // listOf returns up to limit of some queues, and skips those that the store's user may not read.
 func listOf(ctx context.Context, s kvstore.Store, names iter.Seq2[string, error], limit int) (Listing, error) {
-	l := Listing{Queues: []Info{}, Complete: true}
+	l := Listing{Queues: []Info{}}
+	var unread []string
 	for name, err := range names {
-		if err != nil {
-			return Listing{}, err
-		}
-		info, err := Get(ctx, s, name)
-		if kvstore.Is(err, rpctypes.ErrPermissionDenied) {
-			continue
+		if unread = append(unread, name); err == nil && len(l.Queues)+len(unread) > limit { // one more shows that the list is incomplete
+			l.Queues, err = appendReadable(ctx, s, l.Queues, unread)
+			unread = nil
 		}
 		if err != nil {
 			return Listing{}, err
 		}
-		if len(l.Queues) == limit {
-			l.Complete = false
+		if len(l.Queues) > limit {
 			break
 		}
-		l.Queues = append(l.Queues, info)
 	}
+	all, err := appendReadable(ctx, s, l.Queues, unread)
+	if err != nil {
+		return Listing{}, err
+	}
+	l.Queues, l.Complete = all[:min(len(all), limit)], len(all) <= limit
 	if len(l.Queues) > 0 {
 		l.Warning = warning(ctx, s)
 	}
 	return l, nil
+}
+
+// appendReadable reads queues concurrently, and appends those that the store's user may read.
+func appendReadable(ctx context.Context, s kvstore.Store, queues []Info, names []string) ([]Info, error) {
+	read := make([]Info, len(names))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(listReadsMax)
+	for i, name := range names {
+		reads.Go(func() error {
+			info, err := Get(ctx, s, name)
+			if kvstore.Is(err, rpctypes.ErrPermissionDenied) {
+				return nil
+			}
+			read[i] = info
+			return err
+		})
+	}
+	err := reads.Wait()
+	return append(queues, slices.DeleteFunc(read, func(q Info) bool { return q.Name == "" })...), err
 }
 
 // grantedRanges returns the keys of queues that a user's roles may read, sorted by their beginnings, or false if it cannot tell.
@@ -104,33 +126,4 @@ func grantedRanges(ctx context.Context, s kvstore.Store, user string) (granted [
 	}
 	slices.SortFunc(granted, func(a, b *pb.RangeRequest) int { return bytes.Compare(a.Key, b.Key) })
 	return granted, true
-}
-
-// names yields each queue that has keys in some ranges below Prefix, which are sorted by their beginnings. It ends with the first error.
-func names(ctx context.Context, s kvstore.Store, ranges ...*pb.RangeRequest) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		from := ""
-		for _, within := range ranges {
-			for from = max(from, string(within.Key)); from < string(within.RangeEnd); {
-				r, err := s.KV.Range(ctx, &pb.RangeRequest{
-					Key: []byte(from), RangeEnd: within.RangeEnd, KeysOnly: true, Limit: 1, Serializable: within.Serializable,
-				})
-				if err != nil {
-					yield("", err)
-					return
-				}
-				if len(r.Kvs) == 0 {
-					break
-				}
-				name, _, inFolder := strings.Cut(strings.TrimPrefix(string(r.Kvs[0].Key), Prefix), "/")
-				from = string(r.Kvs[0].Key) + "\x00"
-				if inFolder {
-					from = clientv3.GetPrefixRangeEnd(PrefixOf(name))
-				}
-				if inFolder && CheckName(name) == nil && !yield(name, nil) {
-					return
-				}
-			}
-		}
-	}
 }

@@ -56,6 +56,7 @@ type Job struct {
 	Worker      string    `json:"worker,omitempty"` // the worker of the last attempt
 	Taken       time.Time `json:"taken,omitzero"`   // start of the last attempt
 	Error       string    `json:"error,omitempty"`  // why the last attempt has failed
+	Due         time.Time `json:"due,omitzero"`     // the end of its delay, in a list of delayed jobs; not stored here
 
 	stored *mvccpb.KeyValue
 }

@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -68,18 +69,85 @@ func changeDead(
 	}
 }
 
-// Delete deletes a queue, and returns the number of jobs that it had.
-func Delete(ctx context.Context, s kvstore.Store, name string) (int64, error) {
+// Cancel deletes a job that is waiting or delayed.
+func Cancel(ctx context.Context, s kvstore.Store, name string, id int64) error {
 	k := keysOf(name)
-	all := &pb.DeleteRangeRequest{Key: []byte(k), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(string(k)))}
-	r, err := s.KV.Txn(ctx, &pb.TxnRequest{
-		Success: []txn.Op{opOf(k.Count(queueplan.Body)), {Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}},
-	})
+	job, claim := k.Of(queueplan.Jobs, id), k.Of(queueplan.Claims, id)
+	request := txn.If(txn.Created(claim, 0), txn.Delete(job), txn.Delete(k.Of(queueplan.Body, id)), txn.Delete(k.Of(queueplan.Delays, id)))
+	exists := txn.Created(job, 0)
+	exists.Result = pb.Compare_GREATER
+	request.Compare, request.Failure = append(request.Compare, exists), []txn.Op{txn.Get(claim), txn.Get(k.Of(queueplan.Dead, id))}
+	switch r, err := s.KV.Txn(ctx, request); {
+	case err != nil || r.Succeeded:
+		return err
+	case txn.First(r.Responses[0].GetResponseRange()) != nil:
+		return kvstore.Errorf(http.StatusConflict, "job %d of the queue %q cannot be canceled, because a worker has taken it", id, name)
+	case txn.First(r.Responses[1].GetResponseRange()) != nil:
+		return kvstore.Errorf(http.StatusConflict, "job %d of the queue %q is dead: discard it instead", id, name)
+	}
+	return kvstore.Errorf(http.StatusNotFound, "the queue %q has no job %d", name, id)
+}
+
+// deletePageMax is the number of keys that one transaction of Delete removes from each folder. Other writes wait for that transaction.
+const deletePageMax = 1000
+
+// Delete deletes a queue page by page, from its oldest job on. It returns the number of deleted jobs, also with an error, and passes the
+// number so far to progress, which may be nil.
+//
+// A page has all keys of its jobs, and the counter is deleted last. So what remains after a failure is a valid queue.
+func Delete(ctx context.Context, s kvstore.Store, name string, progress func(int64)) (deleted int64, _ error) {
+	k := keysOf(name)
+	for isFirst := true; ; isFirst = false {
+		ops, isLast, err := nextDeletion(ctx, s, k)
+		if err != nil {
+			return deleted, err
+		}
+		r, err := s.KV.Txn(ctx, &pb.TxnRequest{Success: ops})
+		if err != nil {
+			return deleted, err
+		}
+		if isFirst && isLast && r.Responses[1].GetResponseDeleteRange().Deleted == 0 {
+			return 0, kvstore.Errorf(http.StatusNotFound, "there is no queue %q", name)
+		}
+		if deleted += r.Responses[0].GetResponseRange().Count; progress != nil {
+			progress(deleted)
+		}
+		if isLast {
+			return deleted, nil
+		}
+	}
+}
+
+// nextDeletion returns the operations that delete the first page of a queue, or all of it if that is the last. The first counts those jobs.
+func nextDeletion(ctx context.Context, s kvstore.Store, k queueplan.Keys) (ops []txn.Op, isLast bool, _ error) {
+	bodies, ids := k.Count(queueplan.Body), k.Count(queueplan.IDs) // each job has a body, whatever its state
+	firstKeys := func(r queueplan.Range) txn.Op {
+		r.Limit, r.KeysOnly = deletePageMax, true
+		return opOf(r)
+	}
+	read, _, err := txn.Read(ctx, s, firstKeys(bodies), firstKeys(ids))
 	if err != nil {
-		return 0, err
+		return nil, false, err
 	}
-	if r.Responses[1].GetResponseDeleteRange().Deleted == 0 {
-		return 0, kvstore.Errorf(http.StatusNotFound, "there is no queue %q", name)
+	if !read[0].More && !read[1].More {
+		return []txn.Op{opOf(bodies), deleteRange(string(k), clientv3.GetPrefixRangeEnd(string(k)))}, true, nil
 	}
-	return r.Responses[0].GetResponseRange().Count, nil
+
+	// endOf returns what follows the folder in the first key after a page.
+	endOf := func(page *pb.RangeResponse, folder string) string {
+		if len(page.Kvs) == 0 {
+			return ""
+		}
+		return strings.TrimPrefix(string(page.Kvs[len(page.Kvs)-1].Key), folder) + "\x00"
+	}
+	end := endOf(read[0], bodies.Key)
+	ops = []txn.Op{opOf(queueplan.Range{Key: bodies.Key, End: bodies.Key + end}), deleteRange(ids.Key, ids.Key+endOf(read[1], ids.Key))}
+	for _, folder := range []string{queueplan.Body, queueplan.Jobs, queueplan.Claims, queueplan.Delays, queueplan.Dead} {
+		ops = append(ops, deleteRange(k.Folder(folder), k.Folder(folder)+end))
+	}
+	return ops, false, nil
+}
+
+func deleteRange(key, end string) txn.Op {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte(key), RangeEnd: []byte(end)}}}
 }

@@ -90,7 +90,7 @@ func (m *Module) Routes() []route.Route {
 			Serve:      named(serveGet), Needs: reads, Returns: Info{},
 		},
 		{
-			Pattern: "DELETE " + path, Name: "deleteQueue", Summary: "Delete a queue with all its jobs",
+			Pattern: "DELETE " + path, Name: "deleteQueue", Summary: "Delete a queue with all its jobs, page by page",
 			Parameters: []route.Parameter{name},
 			Serve:      named(serveDelete), Needs: writes, Returns: Count{},
 			Statuses: map[int]string{404: "There is no such queue."},
@@ -159,6 +159,22 @@ func (m *Module) Routes() []route.Route {
 			Parameters: []route.Parameter{name, job},
 			Serve:      named(serveBody), Needs: reads, Returns: []byte{},
 			Statuses: map[int]string{404: "There is no such job."},
+		},
+		{
+			Pattern: "DELETE " + path + "/jobs/{id}", Name: "cancelJob", Summary: "Delete a waiting or delayed job",
+			Parameters: []route.Parameter{name, job},
+			Serve:      named(serveCancel), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: "There is no such job.", 409: "The job is claimed or dead."},
+		},
+		{
+			Pattern: "GET " + path + "/waiting", Name: "listWaiting", Summary: "List the waiting jobs",
+			Parameters: []route.Parameter{name, after},
+			Serve:      named(servePage(Waiting)), Needs: reads, Returns: Page{},
+		},
+		{
+			Pattern: "GET " + path + "/delayed", Name: "listDelayed", Summary: "List the delayed jobs",
+			Parameters: []route.Parameter{name, after},
+			Serve:      named(servePage(Delayed)), Needs: reads, Returns: Page{},
 		},
 		{
 			Pattern: "GET " + path + "/dead", Name: "listDead", Summary: "List the dead jobs",
@@ -238,7 +254,7 @@ func (m *Module) serveList(r *route.Request) (any, error) {
 func serveGet(r *route.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
 
 func serveDelete(r *route.Request, name string) (any, error) {
-	n, err := Delete(r.Context(), r.Store, name)
+	n, err := Delete(r.Context(), r.Store, name, nil)
 	return Count{n}, err
 }
 
@@ -368,6 +384,14 @@ func serveBody(r *route.Request, name string) (any, error) {
 	}
 	bytes, err := Body(r.Context(), r.Store, name, id)
 	return route.Response{Body: bytes}, err
+}
+
+func serveCancel(r *route.Request, name string) (any, error) {
+	id, err := ParseID(r.PathValue("id"))
+	if err != nil {
+		return nil, err
+	}
+	return Count{1}, Cancel(r.Context(), r.Store, name, id)
 }
 
 func servePage(read func(context.Context, kvstore.Store, string, int64) (Page, error)) serveFunc {

@@ -20,6 +20,8 @@ func TestRoutes_TakeAJobThroughAllItsStates(t *testing.T) {
 		do("POST"+q+"?id=k&attempts=1&delay=2", "a=b", http.StatusCreated)
 		want("POST"+q+"?id=k", `"duplicate":true`)
 		want("GET"+q, `"delayed":1`)
+		want("GET"+q+"/delayed", `"id":1,`)
+		want("GET"+q+"/waiting", `"jobs":[]`)
 
 		taken := do("POST"+q+"/take", "wait=1m&ttl=7&worker=w", http.StatusOK)
 		h := taken.Header()
@@ -28,11 +30,14 @@ func TestRoutes_TakeAJobThroughAllItsStates(t *testing.T) {
 		}
 		claim := q + "/claims/" + h.Get(HeaderReceipt)
 		want("GET"+q+"/claims", `"worker":"w"`)
+		do("DELETE"+q+"/jobs/1", "", http.StatusConflict)
+		do("DELETE"+q+"/jobs/2", "", http.StatusNotFound)
 		want("PUT"+claim, `"ttl":7`)
 		want("POST"+claim+"/release?error=x"+strings.Repeat("%C3%A9", ReasonBytesMax), `"dead":true`)
 		do("DELETE"+claim, "", http.StatusGone)
 		want("GET"+q+"/dead", `"error":"x`+strings.Repeat("é", ReasonBytesMax/2-1)+`"`)
 		want("GET"+q+"/jobs/1", "a=b")
+		do("DELETE"+q+"/jobs/1", "", http.StatusConflict)
 
 		want("POST"+q+"/retry/1", `"jobs":1`)
 		want("DELETE"+q+"/dead", `"jobs":0`)

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/cli/tty"
@@ -46,6 +47,7 @@ func (r request) bar(ctx context.Context, title string, count func(queue.Info) i
 }
 
 func countDead(q queue.Info) int64    { return q.Dead }
+func countAll(q queue.Info) int64     { return q.Waiting + q.Claimed + q.Delayed + q.Dead }
 func countClaimed(q queue.Info) int64 { return q.Claimed }
 
 // Command returns the command queues.
@@ -75,9 +77,14 @@ func Command(a *cli.App) *cobra.Command {
 	}
 	one, two := cli.OneArg("queue"), cli.Between(2, 2, "a queue and a job")
 	add("show <queue>", "Show the statistics of one queue", "show mail", one, rights.Read, show)
+	var pages pageFlags
+	pages.addTo(add("waiting <queue>", "List the jobs that wait for a worker", "waiting mail", one, rights.Read, pages.list(queue.Waiting, false)))
+	pages.addTo(add("delayed <queue>", "List the jobs whose delay has not ended", "delayed mail", one, rights.Read, pages.list(queue.Delayed, true)))
 	add("claims <queue>", "List the jobs that workers have taken", "claims mail", one, rights.Read, listJobs(queue.Claimed, countClaimed))
 	add("dead <queue>", "List the jobs whose last attempt has failed", "dead mail", one, rights.Read, listJobs(queue.Dead, countDead))
 	add("cat <queue> <job>", "Print the payload of a job", "cat mail 17", two, rights.Read, cat)
+	cancellation := add("cancel <queue> <job>", "Delete a waiting or delayed job", "cancel mail 17", two, rights.Write, cancel)
+	a.Confirm(cancellation, cli.About("Cancel a job of the queue %q (%s)?"))
 	add("retry <queue> [job|all]", "Retry a dead job, or all of them", "retry mail 17",
 		cli.Between(1, 2, "a queue and optionally a job"), rights.Write, repair("Retrying", "retried", queue.Retry))
 	discard := add("discard <queue> <job|all>", "Delete a dead job, or all of them", "discard mail all", two,
@@ -146,7 +153,10 @@ func show(ctx context.Context, r request) (printer.Output, error) {
 	return queueTable(info, info), err
 }
 
-func listJobs(read func(context.Context, kvstore.Store, string, int64) (queue.Page, error), count func(queue.Info) int64) action {
+// A pageReader returns the jobs in one state with an ID above after.
+type pageReader func(ctx context.Context, s kvstore.Store, name string, after int64) (queue.Page, error)
+
+func listJobs(read pageReader, count func(queue.Info) int64) action {
 	return func(ctx context.Context, r request) (printer.Output, error) {
 		bar := r.bar(ctx, "Reading", count)
 		defer bar.Finish()
@@ -175,25 +185,39 @@ func cat(ctx context.Context, r request) (printer.Output, error) {
 	return printer.Output{JSON: map[string][]byte{"body": body}, Simple: func(p *printer.Printer) { _, _ = p.Write(body) }}, err
 }
 
+func cancel(ctx context.Context, r request) (printer.Output, error) {
+	if r.id == queue.All {
+		return printer.Output{}, exit.BadArgsf("cancel takes the number of one job; to delete all jobs, use \"queues delete\"")
+	}
+	return counted("Canceled", 1), queue.Cancel(ctx, r.Store, r.name, r.id)
+}
+
 // repair returns an action that changes dead jobs. verb begins its result, and participle describes the jobs after a failure.
 func repair(verb, participle string, do queue.Repair) action {
 	return func(ctx context.Context, r request) (printer.Output, error) {
 		bar := r.bar(ctx, "Dead jobs", countDead)
 		n, err := do(ctx, r.Store, r.name, r.id, bar.Set)
 		bar.Finish()
-		if err == nil || n == 0 {
-			return counted(verb, n), err
-		}
-		f := r.Explain(ctx, err) // the failed request may have changed another page
-		done := fmt.Sprintf("The command has %s at least %s. Run it again for the rest.", participle, printer.Plural(int(n), "job", "jobs"))
-		f.Hint = strings.TrimSpace(done + "\n" + f.Hint)
-		return printer.Output{}, f
+		return counted(verb, n), r.explainPartial(ctx, err, participle, n)
 	}
 }
 
+// explainPartial adds to an error that the command has changed n jobs before it.
+func (r request) explainPartial(ctx context.Context, err error, participle string, n int64) error {
+	if err == nil || n == 0 {
+		return err
+	}
+	f := r.Explain(ctx, err) // the failed request may have changed another page
+	done := fmt.Sprintf("The command has %s at least %s. Run it again for the rest.", participle, printer.Plural(int(n), "job", "jobs"))
+	f.Hint = strings.TrimSpace(done + "\n" + f.Hint)
+	return f
+}
+
 func deleteQueue(ctx context.Context, r request) (printer.Output, error) {
-	n, err := queue.Delete(ctx, r.Store, r.name)
-	return counted("Deleted", n), err
+	bar := r.bar(ctx, "Deleting", countAll)
+	n, err := queue.Delete(ctx, r.Store, r.name, bar.Set)
+	bar.Finish()
+	return counted("Deleted", n), r.explainPartial(ctx, err, "deleted", n)
 }
 
 func counted(verb string, n int64) printer.Output {
