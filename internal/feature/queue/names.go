@@ -84,7 +84,8 @@ func appendFindings(found []finding, page *pb.RangeResponse, end string) []findi
 			continue
 		}
 		name, _, inFolder := strings.Cut(strings.TrimPrefix(string(pair.Key), Prefix), "/")
-		if from = string(pair.Key) + "\x00"; inFolder {
+		from = string(pair.Key) + "\x00"
+		if inFolder {
 			from = clientv3.GetPrefixRangeEnd(PrefixOf(name))
 		}
 		if inFolder && CheckName(name) == nil {

@@ -106,7 +106,8 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 	defer q.module.life.Done()
 	arrived, id := time.Now(), cmp.Or(t.ID, requestid.New()) // with an ID, the failure of a member costs no attempt
 	send := func(ctx context.Context, wait time.Duration) {
-		if ctx = (RequestID{Text: id}).attach(ctx); t.IsRepetition {
+		ctx = (RequestID{Text: id}).attach(ctx)
+		if t.IsRepetition {
 			ctx = metadata.AppendToOutgoingContext(ctx, extension.RepetitionHeader, "1")
 		}
 		attempt, header, sent := proto.CloneOf(request), metadata.MD{}, time.Now()
@@ -127,7 +128,8 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 		}
 		detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
-		if send(detached, 0); ctx.Err() != nil {
+		send(detached, 0)
+		if ctx.Err() != nil {
 			if receipt, invalid := ParseReceipt(r.GetReceipt()); invalid == nil {
 				_, _ = q.release(detached, c, receipt, Release{Interrupted: true}) // after an error, the claim expires
 			}
@@ -137,7 +139,8 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 
 	// A repetition must not wait for a slot, since the claim of an earlier attempt may expire meanwhile.
 	if t.Wait == 0 || (t.IsRepetition && len(q.forwarded) == cap(q.forwarded)) {
-		if sendWithoutWait(); t.Wait == 0 || err != nil || r.Receipt != "" {
+		sendWithoutWait()
+		if t.Wait == 0 || err != nil || r.Receipt != "" {
 			return r, result, err
 		}
 	}
@@ -161,7 +164,8 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 		send(waiting, time.Until(deadline))
 	}
 	if cause := context.Cause(waiting); err != nil && cause != nil {
-		if t.IsRepetition = true; cause == errTakeOverdue || t.ID == "" {
+		t.IsRepetition = true
+		if cause == errTakeOverdue || t.ID == "" {
 			sendWithoutWait()
 		}
 		if cause != errTakeOverdue && r.GetReceipt() == "" {

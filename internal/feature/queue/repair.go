@@ -109,7 +109,8 @@ func Delete(ctx context.Context, s kvstore.Store, name string, progress func(int
 		if isFirst && isLast && r.Responses[1].GetResponseDeleteRange().Deleted == 0 {
 			return 0, kvstore.Errorf(http.StatusNotFound, "there is no queue %q", name)
 		}
-		if deleted += r.Responses[0].GetResponseRange().Count; progress != nil {
+		deleted += r.Responses[0].GetResponseRange().Count
+		if progress != nil {
 			progress(deleted)
 		}
 		if isLast {

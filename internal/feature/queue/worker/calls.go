@@ -45,7 +45,8 @@ func (w *Worker) sendTake(ctx context.Context, id takeID, wait time.Duration) (*
 	defer end()
 	ctx, cancel := context.WithTimeout(urgent(failover.PreferLeader(ctx)), wait+w.Conn.Timeout)
 	defer cancel()
-	if ctx = metadata.AppendToOutgoingContext(ctx, requestid.Header, id.text); id.isRepetition {
+	ctx = metadata.AppendToOutgoingContext(ctx, requestid.Header, id.text)
+	if id.isRepetition {
 		ctx = metadata.AppendToOutgoingContext(ctx, extension.RepetitionHeader, "1")
 	}
 	sent := time.Now()
