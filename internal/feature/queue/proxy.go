@@ -101,9 +101,14 @@ func (q *queue) takeAtMember(ctx context.Context, c Caller, t Take) (*Claim, err
 
 // forwardTake sends a request to a member, with the wait and the ID of t. It also returns the value of extension.ResultHeader, if there is one.
 func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.TakeRequest, t Take) (r *queuepb.TakeResponse, result string, err error) {
+	if !q.module.life.Admit() {
+		return nil, "", route.ErrStopping
+	}
+	defer q.module.life.Done()
 	arrived, id := time.Now(), cmp.Or(t.ID, requestid.New()) // with an ID, the failure of a member costs no attempt
 	send := func(ctx context.Context, wait time.Duration) {
-		if ctx = (RequestID{Text: id}).attach(ctx); t.IsRepetition {
+		ctx = (RequestID{Text: id}).attach(ctx)
+		if t.IsRepetition {
 			ctx = metadata.AppendToOutgoingContext(ctx, extension.RepetitionHeader, "1")
 		}
 		attempt, header, sent := proto.CloneOf(request), metadata.MD{}, time.Now()
@@ -116,9 +121,27 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 		}
 	}
 
+	// A caller without an ID cannot ask for a lost claim. So the proxy learns the outcome even if that caller leaves, and returns its job.
+	sendWithoutWait := func() {
+		if t.ID != "" {
+			send(ctx, 0)
+			return
+		}
+		detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+		defer cancel()
+		send(detached, 0)
+		if ctx.Err() != nil {
+			if receipt, invalid := ParseReceipt(r.GetReceipt()); invalid == nil {
+				_, _ = q.release(detached, c, receipt, Release{Interrupted: true}) // after an error, the claim expires
+			}
+			r, err = nil, ctx.Err()
+		}
+	}
+
 	// A repetition must not wait for a slot, since the claim of an earlier attempt may expire meanwhile.
 	if t.Wait == 0 || (t.IsRepetition && len(q.forwarded) == cap(q.forwarded)) {
-		if send(ctx, 0); t.Wait == 0 || err != nil || r.Receipt != "" {
+		sendWithoutWait()
+		if t.Wait == 0 || err != nil || r.Receipt != "" {
 			return r, result, err
 		}
 	}
@@ -141,12 +164,14 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 		t.IsRepetition = true
 		send(waiting, time.Until(deadline))
 	}
-	switch cause := context.Cause(waiting); {
-	case err != nil && cause == errTakeOverdue:
+	if cause := context.Cause(waiting); err != nil && cause != nil {
 		t.IsRepetition = true
-		send(ctx, 0)
-	case err != nil && cause != nil:
-		err = cause
+		if cause == errTakeOverdue || t.ID == "" {
+			sendWithoutWait()
+		}
+		if cause != errTakeOverdue && r.GetReceipt() == "" {
+			err = cause
+		}
 	}
 	return r, result, err
 }
