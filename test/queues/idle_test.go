@@ -59,17 +59,23 @@ func TestQueue_IdleProxiesDoNotMultiplyTheCostOfAJob(t *testing.T) {
 }
 
 func TestProxy_WaitingWorkersLeaveStreamsForOtherCalls(t *testing.T) {
+	for _, queues := range []int{1, 5} {
+		t.Run(fmt.Sprint(queues, " queues"), func(t *testing.T) { waitWithFewStreams(t, queues) })
+	}
+}
+
+func waitWithFewStreams(t *testing.T, queues int) {
 	const workers = 150
 	cluster.Virtual(t, cluster.Options{Proxy: true, Flags: []string{"--max-concurrent-streams=100"}}, func(t *testing.T, c *cluster.Cluster) {
 		u, began := c.Proxy.User(), time.Now()
 		var waiting sync.WaitGroup
-		for range workers {
-			waiting.Go(func() { u.Want("POST queues/mail/take?wait=1m", "", 200, "job") })
+		for i := range workers {
+			waiting.Go(func() { u.Want(fmt.Sprintf("POST queues/q%d/take?wait=1m", i%queues), "", 200, "job") })
 		}
 		time.Sleep(time.Second)
-		u.Want("POST queues/mail/take?wait=2s", "", 204, "")
-		for range workers {
-			u.Want("POST queues/mail", "job", 201, "")
+		u.Want("POST queues/q0/take?wait=2s", "", 204, "")
+		for i := range workers {
+			u.Want(fmt.Sprint("POST queues/q", i%queues), "job", 201, "")
 		}
 		waiting.Wait()
 		if took := time.Since(began); took < 3*time.Second || took > 5*time.Second {

@@ -153,11 +153,14 @@ func TestDelete_LeavesAValidQueueAfterEachPage(t *testing.T) {
 		}
 		const left = total - deletePageMax
 		c.wantCounts(Info{Waiting: left / 2, Delayed: left / 2, Total: total})
+		if ids := c.store.Keys(keysOf(name).Folder(queueplan.IDs)); len(ids) != total {
+			t.Errorf("%d deduplication IDs remain", len(ids))
+		}
 		c.take(Take{}, deletePageMax+1)
 
 		var steps []int64
 		n, err := Delete(t.Context(), c.store.Store, name, func(n int64) { steps = append(steps, n) })
-		if n != left || err != nil || !slices.Equal(steps, []int64{deletePageMax, left}) || len(c.store.Keys("")) > 0 {
+		if n != left || err != nil || !slices.Equal(steps, []int64{deletePageMax, left, left, left}) || len(c.store.Keys("")) > 0 {
 			t.Errorf("deleted %d jobs in the steps %v, and left %d keys: %v", n, steps, len(c.store.Keys("")), err)
 		}
 	})

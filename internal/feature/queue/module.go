@@ -27,6 +27,8 @@ type Module struct {
 
 	member Member // nil at a proxy; immutable after RunAt
 
+	forwarding atomic.Int64 // the takes of this proxy that wait at a member
+
 	space   space
 	listing atomic.Pointer[Listing] // for metrics
 

@@ -3,6 +3,8 @@ package queue
 import (
 	"context"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
@@ -46,7 +48,8 @@ func (p proposal) execute(ctx context.Context, _ Caller, some []*Submission) err
 	}
 	command := &queuepb.AddCommand{Prefix: []byte(p.Keys), Jobs: make([]*queuepb.EnqueueCommand, len(some))}
 	for i, s := range some {
-		if command.Jobs[i] = s.Command; s.Added != nil {
+		command.Jobs[i] = s.Command
+		if s.Added != nil {
 			command.Jobs[i] = &queuepb.EnqueueCommand{KnownId: s.Added.Id}
 		}
 	}
@@ -85,6 +88,10 @@ func (s *Submission) AppendIdentity(dst []byte, k queueplan.Keys) []byte {
 	return dst
 }
 
+// errHistoryGone is not transient, because no repetition can succeed.
+var errHistoryGone = status.Error(codes.FailedPrecondition,
+	"kvorum: an earlier attempt may have added the job, and a restore or compaction has removed the history that would show it")
+
 // search looks for automatic jobs in the history after a revision; see queuepb.PutRequest. An attempt that is applied after the search
 // has a record here, and so is recognized by its request ID.
 //
@@ -112,7 +119,7 @@ func (q *queue) search(ctx context.Context, c Caller, all []*Submission, after i
 		return len(missing) > 0
 	})
 	if kvstore.Is(err, fault.Compacted) {
-		return errTooLate
+		return errHistoryGone
 	}
 	return err
 }

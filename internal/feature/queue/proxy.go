@@ -24,16 +24,21 @@ import (
 // send nothing. A proxy uses its own room only if the store lacks the service.
 //
 // A waiting take occupies a stream of the connection that all clients of the proxy share. So only a few takes of each queue wait at the
-// members, and the others wait at the proxy, in order, for one of those to end.
+// members, and the others wait at the proxy, in order, for one of those to end. If many queues reach the limit for the whole proxy,
+// further takes use its own room.
 
 const (
-	forwardedTakesMax = 32 // for each queue
+	forwardedTakesMax    = 32 // for each queue
+	allForwardedTakesMax = 64 // half of the streams that nginx allows on a connection
 
 	// takeSlack is how long a forwarded take may exceed its wait, which begins again if the take moves to another member.
 	takeSlack = time.Second
 )
 
-var errTakeOverdue = errors.New("the take is overdue")
+var (
+	errTakeOverdue = errors.New("the take is overdue")
+	errNoStream    = status.Error(codes.Unimplemented, "kvorum: too many takes are forwarded") // see LacksService
+)
 
 // ProxyService is the gRPC service of a proxy's Module. The proxy passes it every Take. It forwards the other calls itself, and passes them
 // here only if the store lacks the service. Claim is not among them, because its caller is a host, which then races.
@@ -64,8 +69,10 @@ func (s ProxyService) Take(ctx context.Context, r *queuepb.TakeRequest) (*queuep
 	if err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	response, result, err := q.forwardTake(ctx, c, r, s.takeOf(ctx, r))
 	if LacksService(err) {
+		r.Wait = max(0, r.Wait-int64(time.Since(began)))
 		return s.Service.Take(ctx, r)
 	}
 	reportResult(ctx, result)
@@ -153,6 +160,10 @@ func (q *queue) forwardTake(ctx context.Context, c Caller, request *queuepb.Take
 	select {
 	case q.forwarded <- struct{}{}:
 		defer func() { <-q.forwarded }()
+		defer q.module.forwarding.Add(-1)
+		if q.module.forwarding.Add(1) > allForwardedTakesMax {
+			return nil, "", errNoStream
+		}
 	case <-time.After(time.Until(deadline)):
 	case <-waiting.Done():
 		return nil, "", context.Cause(waiting)

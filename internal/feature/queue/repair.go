@@ -94,7 +94,8 @@ const deletePageMax = 1000
 // Delete deletes a queue page by page, from its oldest job on. It returns the number of deleted jobs, also with an error, and passes the
 // number so far to progress, which may be nil.
 //
-// A page has all keys of its jobs, and the counter is deleted last. So what remains after a failure is a valid queue.
+// A page has all keys of its jobs except their deduplication IDs, which follow the last job. The counter is deleted last. So what remains
+// after a failure is a valid queue.
 func Delete(ctx context.Context, s kvstore.Store, name string, progress func(int64)) (deleted int64, _ error) {
 	k := keysOf(name)
 	for isFirst := true; ; isFirst = false {
@@ -142,7 +143,10 @@ func nextDeletion(ctx context.Context, s kvstore.Store, k queueplan.Keys) (ops [
 		return strings.TrimPrefix(string(page.Kvs[len(page.Kvs)-1].Key), folder) + "\x00"
 	}
 	end := endOf(read[0], bodies.Key)
-	ops = []txn.Op{opOf(queueplan.Range{Key: bodies.Key, End: bodies.Key + end}), deleteRange(ids.Key, ids.Key+endOf(read[1], ids.Key))}
+	ops = []txn.Op{opOf(queueplan.Range{Key: bodies.Key, End: bodies.Key + end})}
+	if !read[0].More {
+		ops = append(ops, deleteRange(ids.Key, ids.Key+endOf(read[1], ids.Key)))
+	}
 	for _, folder := range []string{queueplan.Body, queueplan.Jobs, queueplan.Claims, queueplan.Delays, queueplan.Dead} {
 		ops = append(ops, deleteRange(k.Folder(folder), k.Folder(folder)+end))
 	}

@@ -48,9 +48,11 @@ type Claim struct {
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
 	q := m.queue(name)
 	if m.member == nil {
+		began := time.Now()
 		if claim, err := q.takeAtMember(ctx, c, t); !LacksService(err) {
 			return claim, err
 		}
+		t.Wait = max(0, t.Wait-time.Since(began))
 	}
 	return q.take(ctx, c, t)
 }

@@ -41,7 +41,8 @@ func (w *Worker) advance(ctx context.Context, j *Job, id string) (next *Job, _ e
 		r, err := queuepb.NewQueuesClient(w.Conn.Store.Conn).Take(ctx, &queuepb.TakeRequest{
 			Queue: w.Queue, Worker: &queuepb.Worker{Ttl: int64(w.TTL), Name: w.name}, Acknowledge: j.receipt,
 		})
-		if next = jobOf(r, sent); r.GetGone() {
+		next = jobOf(r, sent)
+		if r.GetGone() {
 			return queue.ErrClaimGone
 		}
 		return err

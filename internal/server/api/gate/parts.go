@@ -76,7 +76,8 @@ func (qs *QueueWrites) MayHaveParts(ctx context.Context, count int) bool {
 	}
 	records := state.RequestsOf(ws.backend.View())
 	for i := range count {
-		if c.Identify(requestid.OfPart(id, i), nil, requestid.Position{}); records.Has(c.ID) {
+		c.Identify(requestid.OfPart(id, i), nil, requestid.Position{})
+		if records.Has(c.ID) {
 			return true
 		}
 	}

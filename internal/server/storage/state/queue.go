@@ -18,7 +18,8 @@ func (b *batch) enqueue(c *queuepb.EnqueueCommand) (Outcome, error) {
 	if b.next.Format >= addFormat {
 		return refuse(queueplan.ErrRetired), nil
 	}
-	if c.KnownId = 0; c.Job != nil {
+	c.KnownId = 0
+	if c.Job != nil {
 		c.Job.Automatic = false
 	}
 	q := b.openQueue(c.Prefix)
