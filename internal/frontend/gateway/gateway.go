@@ -48,7 +48,7 @@ func ConsoleReads(path string) bool {
 // New returns the handler for Paths. It reads at most bodyBytesMax of a request, or of each
 // message of a stream or a WebSocket. admit may be nil.
 func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.Handler, error) {
-	conn = admitted{conn, admit}
+	conn = admitted{reportsOversize{conn}, admit}
 	mux := runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, &marshaler{JSONPb: runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/protocol/fault"
@@ -63,6 +64,31 @@ func (b *streamBody) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
 	return n, err
+}
+
+// reportsOversize makes a stream fail after a request that was too large. grpc-gateway closes its side of the stream then, so the
+// server may end it without an error before the cancellation takes effect.
+type reportsOversize struct{ grpc.ClientConnInterface }
+
+func (c reportsOversize) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
+	s, err := c.ClientConnInterface.NewStream(ctx, desc, method, o...)
+	if err != nil {
+		return nil, err
+	}
+	return oversizeStream{s, ctx}, nil
+}
+
+type oversizeStream struct {
+	grpc.ClientStream
+	ctx context.Context
+}
+
+func (s oversizeStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if err == io.EOF && errors.Is(context.Cause(s.ctx), fault.RequestTooLarge) {
+		return fault.RequestTooLarge
+	}
+	return err
 }
 
 // statusOf returns the status with which a call ends after an error.
