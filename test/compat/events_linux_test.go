@@ -28,7 +28,7 @@ var (
 	programsFlag = flag.String("programs", "", "run only the programs of TestEvents whose names match this regular expression")
 )
 
-// TestEvents_CostNoMoreThanWithEtcd prints the table in docs/reference/tested-programs.md. Both stores run at the same time, so that they
+// TestEvents_CostNoMoreThanWithEtcd prints the table in README.md. Both stores run at the same time, so that they
 // meet the same load on the machine.
 func TestEvents_CostNoMoreThanWithEtcd(t *testing.T) {
 	testenv.Campaign(t)
