@@ -141,11 +141,18 @@ const (
 	tenMinutes = "\x80\xe0\xa5\x96\xbb\x11"
 )
 
+// enqueue returns the response to a job without its last field, the mark, which the last release neither sends nor reads.
+func (w wire) enqueue(job message, headers ...string) message {
+	response := w.call(queues+"Enqueue", job, headers...)
+	mark := protowire.AppendString(protowire.AppendTag(nil, 6, protowire.BytesType), string(response.field(6)))
+	return message(strings.TrimSuffix(string(response), string(mark)))
+}
+
 // claimsAJob adds a job to the queue r, and claims it as a proxy does (c724a620).
 func (w wire) claimsAJob() {
 	const job = "\x12\x01r\x1a\x12\x0a\x02hi\x18\x05\x20\x64\x2a\x01a\x30" + tenMinutes // with 5 attempts, a length of 100, and the key a
-	w.want("the response to a job", w.call(queues+"Enqueue", job), "\x08\x01")
-	w.want("the response to its duplicate", w.call(queues+"Enqueue", job), "\x08\x01\x10\x01")
+	w.want("the response to a job", w.enqueue(job), "\x08\x01")
+	w.want("the response to its duplicate", w.enqueue(job), "\x08\x01\x10\x01")
 
 	claim := w.call(queues+"Claim", "\x12\x01r\x1a\x0a\x08"+tenMinutes+"\x12\x01w").field(1)
 	w.want("the body of the claim", claim.field(4), "hi")
@@ -183,8 +190,8 @@ func (w wire) servesAWorker() {
 		take = "\x0a\x01q\x12\x0a\x08" + tenMinutes + "\x12\x01w"
 		id   = "idempotency-key"
 	)
-	w.want("the response to a job", w.call(queues+"Enqueue", job, id, "e"), "\x08\x01")
-	w.want("the response to its repetition", w.call(queues+"Enqueue", job, id, "e"), "\x08\x01\x10\x01")
+	w.want("the response to a job", w.enqueue(job, id, "e"), "\x08\x01")
+	w.want("the response to its repetition", w.enqueue(job, id, "e"), "\x08\x01\x10\x01")
 
 	taken := w.call(queues+"Take", take, id, "t")
 	w.want("the ID, attempt and body of the job", taken.field(2)+taken.field(3)+taken.field(4), "\x01\x01hi")
