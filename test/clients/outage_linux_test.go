@@ -32,7 +32,7 @@ func (s *greeters) resolveAtFrozenProxy() {
 // gives it.
 func (s *greeters) resolveWithoutCluster(greeting string) {
 	guide := read(s.t, "../../docs/guides/languages.md")
-	for _, step := range []string{"role grant-permission proxy " + proxyGrant, "export KVORUM_SERVICES_USER=proxy:"} {
+	for _, step := range []string{"role grant-permission dns " + proxyGrant, "export KVORUM_SERVICES_USER=proxy:"} {
 		if !strings.Contains(guide, step) {
 			s.t.Errorf("the guide lacks the step %q", step)
 		}

@@ -17,7 +17,7 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	t.Parallel()
 	r := newSecuredReader(t)
 	r.clientEnv = r.env // the reader is root
-	r.here = strings.NewReplacer("4711", "2")
+	r.here = strings.NewReplacer("/mnt/", r.dir+"/mnt/", "4711", "2")
 	r.run(t, "kvorum put /config/colour blue && kvorum backup now")
 	r.run(t, "kvorum del /config/colour && kvorum put /other 1 && kvorum put /config/added 1 && kvorum compaction 4")
 

@@ -49,9 +49,11 @@ func testQueues(t *testing.T, c *cluster.Cluster) {
 		t.Error("the worker has not received the second and the third job once each, in their order")
 	}
 	u.Exits(0, "0/18", "queues delayed mail")
-	u.Want("GET queues/mail/waiting", "", 200, `"jobs":[]`)
 	u.Exits(0, "Canceled 1 job", "queues cancel mail 4")
-	u.Want("DELETE queues/mail/jobs/4", "", 404, "")
+	if c.Options.LastRelease == 0 { // that release lacks these routes
+		u.Want("GET queues/mail/waiting", "", 200, `"jobs":[]`)
+		u.Want("DELETE queues/mail/jobs/4", "", 404, "")
+	}
 	u.Exits(0, "no such address", "queues dead mail")
 	u.Exits(0, "Discarded 1 job", "queues discard mail all")
 }
