@@ -45,7 +45,8 @@ const (
 
 const (
 	nginxTemplate = `daemon off; pid pid; error_log stderr; events {}
-http { access_log off; server { listen %s; location / { {{key "directive"}}; } } }
+http { access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+  server { listen %s; location / { {{key "directive"}}; } } }
 {{range keys "k/"}}#{{.Value}}
 {{end}}`
 

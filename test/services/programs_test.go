@@ -220,13 +220,13 @@ func TestPrograms_RollingRestartLosesNoRequest(t *testing.T) {
 
 	// nginx does not retry, which would hide failures.
 	template := writeFile(t, dir, "nginx.tmpl", fmt.Sprintf(`daemon off; pid %s/pid; error_log stderr; events {}
-http { access_log off;
+http { access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
   upstream web { {{range service "web"}}server {{.Addr}} weight={{.Weight}}; {{else}}server 127.0.0.1:1 down;{{end}} }
   server { listen %s; location / { proxy_pass http://web; proxy_next_upstream off; } } }`, dir, nginx.Addr()))
 	n.Run(fmt.Sprintf("sync /lb/ --once --template=%s:%s/nginx.conf", template, dir))
-	daemon(t, "nginx", "-c", dir+"/nginx.conf")
+	daemon(t, "nginx", "-p", dir, "-c", dir+"/nginx.conf")
 	n.Start("sync", "/lb/", "--template="+template+":"+dir+"/nginx.conf",
-		"--exec=nginx -s reload -c "+dir+"/nginx.conf")
+		"--exec=nginx -s reload -p "+dir+" -c "+dir+"/nginx.conf")
 	haproxy := startHAProxy(t, n)
 
 	var stop atomic.Bool
