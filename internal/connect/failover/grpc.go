@@ -114,7 +114,10 @@ func (p *Pool) invoke(
 	case repeats:
 		_, _, err = p.deliver(ctx, attemptSpec{request: r, awaits: aRead})
 	case claims:
-		_, _, err = p.deliver(ctx, attemptSpec{request: r, awaits: anEvent})
+		err = p.OutlastCutover(ctx, func() error {
+			_, _, err := p.deliver(ctx, attemptSpec{request: r, awaits: anEvent})
+			return err
+		})
 	case commits:
 		err = p.OutlastCutover(ctx, func() error { return p.executeOnce(ctx, r) })
 	default:

@@ -30,7 +30,7 @@ const (
 	takesID
 
 	// claims is for a unary call of a worker, which may wait, and does no harm if it is executed twice. It is sent again like an HTTP
-	// request, and then has extension.RepetitionHeader.
+	// request, and then has extension.RepetitionHeader. It also waits for the redirection of a cutover.
 	claims
 
 	// resumes is for a stream that its caller opens again. It ends with ErrAbandoned.

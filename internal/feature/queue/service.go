@@ -50,6 +50,9 @@ type Member interface {
 
 	LeaseEpoch() LeaseEpoch
 
+	// IsSuperseded reports whether a standby has replaced the member's cluster.
+	IsSuperseded() bool
+
 	// LeasedKeys returns the keys that are attached to the leases of queues, as a linearizable read would. It needs no client.
 	LeasedKeys(context.Context) (iter.Seq[string], error)
 }

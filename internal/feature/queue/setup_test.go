@@ -64,6 +64,8 @@ type storeMember struct {
 
 func (storeMember) LeaseEpoch() LeaseEpoch { return LeaseEpoch{} }
 
+func (storeMember) IsSuperseded() bool { return false }
+
 func (storeMember) LeasedKeys(context.Context) (iter.Seq[string], error) {
 	return func(func(string) bool) {}, nil
 }

@@ -7,11 +7,15 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/feature/route"
+	"github.com/kvorum/kvorum/internal/protocol/fault"
+	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
@@ -29,6 +33,9 @@ type waitingRoom struct {
 
 	changes *changes // nil unless workers have waited; owned by the goroutine of the line
 }
+
+// errSuperseded is the error of any write at a cluster that a standby has replaced.
+var errSuperseded = status.Error(codes.Code(fault.Corrupt.Code), fault.Corrupt.Text)
 
 type waiter struct{ arrived, deadline time.Time }
 
@@ -83,6 +90,9 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 			rest = append(rest, r)
 		}
 	}
+	if q.module.isSuperseded() { // new jobs arrive at another cluster
+		rest = failAll(rest, errSuperseded)
+	}
 	room.isShort.Store(len(rest) > 0)
 	if len(rest) > 0 {
 		next := slices.MinFunc(rest, func(a, b *waitCall) int { return a.request.deadline.Compare(b.request.deadline) })
@@ -91,6 +101,22 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 		q.awaitChange(waiting, rest[0].Store, revision)
 	}
 	return rest
+}
+
+func (m *Module) isSuperseded() bool { return m.member != nil && m.member.IsSuperseded() }
+
+// wakeIfSuperseded starts a round in each room while the member's cluster is superseded, until ctx ends. No event reports that state.
+func (m *Module) wakeIfSuperseded(ctx context.Context) {
+	for m.member != nil && pause.For(ctx, epochInterval) {
+		if !m.isSuperseded() {
+			continue
+		}
+		m.mu.Lock()
+		for _, q := range m.mu.queues {
+			q.waiting.line.wake()
+		}
+		m.mu.Unlock()
+	}
 }
 
 func (room *waitingRoom) endReservation() {

@@ -109,6 +109,8 @@ func (m queueMember) LeaseEpoch() queue.LeaseEpoch {
 	return queue.LeaseEpoch{Term: uint64(s.Term), Interruptions: s.Interruptions}
 }
 
+func (m queueMember) IsSuperseded() bool { return m.gate.Admission.Superseded() }
+
 func (m queueMember) LeasedKeys(ctx context.Context) (iter.Seq[string], error) {
 	ctx, cancel := m.gate.Limited(ctx)
 	defer cancel()
