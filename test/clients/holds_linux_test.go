@@ -94,6 +94,10 @@ func (s scripted) checkWaitInOutage() {
 	const attemptsMax = 12 // 3 s need 8
 	var attempts atomic.Int64
 	s.serve(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodDelete { // leaving the line has its own retries
+			succeed(w, r, "")
+			return
+		}
 		n := attempts.Add(1)
 		if wait, _ := time.ParseDuration(r.FormValue("wait")); n > 2 && wait > 2500*time.Millisecond {
 			s.t.Errorf("attempt %d still waits for %v", n, wait)

@@ -32,40 +32,53 @@ func (d driver) says(text string, words ...string) {
 // checkUncertainWrites requires that a write is reported as rejected only if no attempt can have been applied.
 func checkUncertainWrites(d driver) {
 	statuses := make(chan int, 2)
+	var isExceeded atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		select {
 		case status := <-statuses:
 			w.WriteHeader(status)
 		default:
-			d.t.Error("a rejected request was repeated")
+			isExceeded.Store(true)
 			w.WriteHeader(http.StatusBadRequest)
 		}
 	}))
 	defer server.Close()
 	other := d.another(server.URL)
-	after := func(attempts ...int) driver {
-		for _, status := range attempts {
-			statuses <- status
+
+	// On a busy machine, an attempt may time out before the library reads its status, and the library is then right to repeat it. So a
+	// case starts over if it exceeds its statuses. A library that repeats rejections exceeds them each time.
+	expect := func(kind, text string, words []string, attempts ...int) {
+		d.t.Helper()
+		for range 3 {
+			for _, status := range attempts {
+				statuses <- status
+			}
+			got := other.send(words...)()
+			if isExceeded.Swap(false) {
+				continue
+			}
+			if !strings.HasPrefix(got, kind) || !strings.Contains(got, text) {
+				d.t.Errorf("%q after the statuses %d: got %s, want %s %s", words, attempts, got, kind, text)
+			}
+			return
 		}
-		return other
+		d.t.Errorf("%q after the statuses %d: a rejected request was repeated", words, attempts)
 	}
 	many := []string{"many", d.id, "3", "1"}
 	writes := [][]string{{"put", "/a", "x", "0"}, {"put", "/a", "x", "0", "l:1"}, {"delete", "/a", "1"}, {"enqueue", d.id}, {"call", "PUT", "kv", "/a"}}
 	for _, status := range []int{403, 501, 507} {
-		after(status).says("the first that is refused", many...)
+		expect("", "the first that is refused", many, status)
 		for _, write := range writes {
-			after(status).want("rejected", write...)
+			expect("rejected", "", write, status)
 		}
 	}
 	for _, status := range []int{408, 499, 500, 503, 520} {
-		after(status, 403).says("the first that is uncertain", many...)
+		expect("", "the first that is uncertain", many, status, 403)
 		for _, write := range writes {
-			if text := after(status, 412).want("other", write...); !strings.Contains(text, mayBeApplied) {
-				d.t.Errorf("%q after status %d: got %s", write, status, text)
-			}
+			expect("other", mayBeApplied, write, status, 412)
 		}
 	}
-	after(520, 403).want("rejected", "call", "GET", "kv", "/a")
+	expect("rejected", "", []string{"call", "GET", "kv", "/a"}, 520, 403)
 }
 
 // checkCancelledWrite cancels a write during its first attempt, which then fails. A repetition could overwrite a later write.

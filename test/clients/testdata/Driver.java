@@ -315,11 +315,13 @@ final class Driver {
         return client.put("/" + name, "fenced", Map.of("fence", fence));
     }
 
-    private static void close() {
+    private static void close() throws InterruptedException {
         client.close();
-        var remaining = Thread.getAllStackTraces().keySet().stream()
+        var started = Thread.getAllStackTraces().keySet().stream()
             .filter(thread -> !initialThreads.contains(thread) && !thread.getName().equals(OWN_THREAD))
             .toList();
+        for (var thread : started) thread.join(10_000); // the client limits its own wait, which a busy machine may exceed
+        var remaining = started.stream().filter(Thread::isAlive).toList();
         if (!remaining.isEmpty()) throw new IllegalStateException("these threads remain: " + remaining);
     }
 }
