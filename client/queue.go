@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"strconv"
 	"time"
 
 	queues "github.com/kvorum/kvorum/internal/feature/queue"
@@ -40,4 +41,25 @@ func (c *Client) Enqueue(ctx context.Context, queue string, body []byte, o *Enqu
 	defer end()
 	added, err := worker.Enqueue(ctx, c.conn, queue, cmp.Or(o, new(EnqueueOptions)).job(body), time.Minute)
 	return added.ID, failed(ctx, "enqueue in", queue, err)
+}
+
+// ErrJobTaken is the error of [Client.CancelJob] for a job that a worker has claimed, or that is dead.
+var ErrJobTaken = worker.ErrTaken
+
+// CancelJob deletes a waiting or delayed job by the ID from [Client.Enqueue]. It returns false if the queue has no such job, for example
+// because it is finished, and [ErrJobTaken] if it is too late. A job that waits for a retry can be canceled too.
+//
+// During an outage it retries for up to a minute. If it gives up, or if ctx ends, the job may have been canceled.
+func (c *Client) CancelJob(ctx context.Context, queue string, id int64) (bool, error) {
+	_, invalid := queues.ParseID(strconv.FormatInt(id, 10))
+	if err := cmp.Or(queues.CheckName(queue), invalid); err != nil {
+		return false, failed(ctx, "cancel a job in", queue, err)
+	}
+	ctx, end, err := c.begin(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer end()
+	canceled, err := worker.Cancel(ctx, c.conn, queue, id, time.Minute)
+	return canceled, failed(ctx, "cancel a job in", queue, err)
 }

@@ -237,6 +237,13 @@ export class Client implements AsyncDisposable {
   enqueueAll(queue: string, jobs: Iterable<Data | Job>): Promise<Enqueued[]>;
 
   /**
+   * Deletes a waiting or delayed job by the number from {@link enqueue}. Returns false if there is no such job, as after it has
+   * finished. If a worker has claimed the job, or if it is dead, it rejects with a {@link RejectedError} with status 409. After an
+   * {@link UnavailableError}, the job may have been canceled.
+   */
+  cancelJob(queue: string, number: number, options?: Abortable): Promise<boolean>;
+
+  /**
    * Passes each version of a folder to `apply` until {@link close}, and takes part in its rollouts. Resolves once a
    * version is in use.
    *

@@ -35,6 +35,7 @@ import (
 //	                                           "permanent" and "later" throw these failures, with causes. "wait" runs until finish,
 //	                                           and then calls lock; if it must stop before, it throws a permanent failure
 //	job QUEUE DELAY ATTEMPTS ID                enqueues a job with these options
+//	cancel-job QUEUE NUMBER                    returns true or false; in Python and Node, NUMBER is JSON
 //	lock NAME TTL WAIT STYLE                   writes /NAME with the fence; the style "hold" prints "holding NAME", and runs until finish
 //	campaign NAME TTL WAIT VALUE               is like a lock with the style "hold"
 //	leader NAME                                returns its value, or "none"

@@ -79,6 +79,8 @@ func kindOf(err error) string {
 		return "busy"
 	case errors.Is(err, errConflict):
 		return "conflict"
+	case errors.Is(err, client.ErrJobTaken):
+		return "rejected"
 	case errors.Is(err, client.ErrClosed):
 		return "closed"
 	case errors.Is(err, client.ErrLost):
@@ -122,6 +124,9 @@ func (d *goDriver) run(ctx context.Context, verb string, args []string) (any, er
 	case "job":
 		attempts, _ := strconv.Atoi(args[2]) // the test writes valid numbers
 		return d.Enqueue(ctx, args[0], []byte("job"), &client.EnqueueOptions{Delay: seconds(args[1]), Attempts: attempts, IdempotencyKey: args[3]})
+	case "cancel-job":
+		id, _ := strconv.ParseInt(args[1], 10, 64) // the test writes valid numbers
+		return d.CancelJob(ctx, args[0], id)
 	case "lock":
 		return nil, d.lock(ctx, args[0], "", seconds(args[1]), args[2], args[3])
 	case "campaign":

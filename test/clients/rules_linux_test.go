@@ -57,6 +57,8 @@ var rules = []rule{
 	{name: "a broken worker", check: checkBrokenWorker},
 	{name: "the options of a job", check: checkJobOptions},
 	{name: "a lost response to an enqueue", check: checkRepeatedEnqueue, except: "go"}, // test/queues has its protocol
+	{name: "canceling a job", check: checkCancelJob},
+	{name: "a lost response to a cancellation", check: checkRepeatedCancel, except: "go"}, // test/queues has its protocol
 	{name: "permanent failures, delays and reasons", check: checkFailures},
 	{name: "the time limit of a job", check: checkTimeout},
 	{name: "time to finish at a stop", check: checkFinishWait},

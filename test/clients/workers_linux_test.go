@@ -42,8 +42,9 @@ func checkJobOptions(d driver) {
 	d.admin.Match("GET queues/"+d.id+"/claims", "", 200, attempts)
 }
 
-// checkRepeatedEnqueue loses the first response. It also removes the idempotency key, as a cutover forgets it.
-func checkRepeatedEnqueue(d driver) {
+// startForgetfulRelay returns the URL of a relay that loses the first response with a status. It also removes idempotency keys, as a
+// cutover forgets them.
+func startForgetfulRelay(d driver, status int) string {
 	target, err := url.Parse(d.url)
 	cluster.Must(d.t, err)
 	var isLost atomic.Bool
@@ -53,17 +54,57 @@ func checkRepeatedEnqueue(d driver) {
 			r.Out.Header.Del("Idempotency-Key")
 		},
 		ModifyResponse: func(r *http.Response) error {
-			if r.StatusCode == http.StatusCreated && !isLost.Swap(true) {
+			if r.StatusCode == status && !isLost.Swap(true) {
 				r.StatusCode = http.StatusGatewayTimeout
 			}
 			return nil
 		},
 	})
-	defer server.Close()
-	if number := d.another(server.URL).want("ok", "enqueue", d.id); number != "1" {
+	d.t.Cleanup(server.Close)
+	return server.URL
+}
+
+func checkRepeatedEnqueue(d driver) {
+	if number := d.another(startForgetfulRelay(d, http.StatusCreated)).want("ok", "enqueue", d.id); number != "1" {
 		d.t.Errorf("the job has the number %s", number)
 	}
 	d.admin.Want("GET queues/"+d.id, "", 200, `"total":1,`)
+}
+
+// checkCancelJob tries a job in each state.
+func checkCancelJob(d driver) {
+	take := func() string { return d.admin.Want("POST queues/"+d.id+"/take?ttl=1h", "", 200, "").Claim(d.id) }
+	finished, claimed, dead, retried := d.enqueue("a", 1), d.enqueue("b", 1), d.enqueue("c", 1), d.enqueue("d", 2)
+	d.admin.Want("DELETE "+take(), "", 204, "")
+	take()
+	d.admin.Want("POST "+take()+"/release", "", 200, `"dead":true`)
+	d.admin.Want("POST "+take()+"/release?delay=1h", "", 200, `"dead":false`)
+	waiting, delayed := d.enqueue("e", 1), d.want("ok", "job", d.id, "3600", "1", "f")
+
+	d.says("ok false", "cancel-job", d.id, finished)
+	d.says("ok false", "cancel-job", d.id+"-unused", waiting)
+	for number, text := range map[string]string{claimed: "a worker has taken it", dead: "is dead"} {
+		if got := d.want("rejected", "cancel-job", d.id, number); !strings.Contains(got, text) {
+			d.t.Errorf("got %s, want %s", got, text)
+		}
+	}
+	d.want("invalid", "cancel-job", "", waiting)
+	d.says("must be the number of a job", "cancel-job", d.id, "-1")
+	if d.name == "python" || d.name == "node" { // in the others, it does not compile
+		d.want("invalid", "cancel-job", d.id, `"`+waiting+`"`)
+	}
+	for _, number := range []string{waiting, delayed, retried} {
+		d.says("ok true", "cancel-job", d.id, number)
+		d.says("ok false", "cancel-job", d.id, number)
+	}
+	d.admin.Want("GET queues/"+d.id, "", 200, `"waiting":0,"claimed":1,"delayed":0,"dead":1,`)
+}
+
+// checkRepeatedCancel loses the first response, and removes the idempotency key. The repetition then finds no job, which must not
+// be taken for a job that a worker has finished.
+func checkRepeatedCancel(d driver) {
+	d.another(startForgetfulRelay(d, http.StatusOK)).says(mayBeApplied, "cancel-job", d.id, d.enqueue("job", 1))
+	d.admin.Want("GET queues/"+d.id, "", 200, `"waiting":0,`)
 }
 
 // checkFailures lets the last job back off twice, by when the backoff of an earlier one would have ended too.

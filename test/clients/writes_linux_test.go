@@ -50,7 +50,10 @@ func checkUncertainWrites(d driver) {
 		return other
 	}
 	many := []string{"many", d.id, "3", "1"}
-	writes := [][]string{{"put", "/a", "x", "0"}, {"put", "/a", "x", "0", "l:1"}, {"delete", "/a", "1"}, {"enqueue", d.id}, {"call", "PUT", "kv", "/a"}}
+	writes := [][]string{
+		{"put", "/a", "x", "0"}, {"put", "/a", "x", "0", "l:1"}, {"delete", "/a", "1"}, {"call", "PUT", "kv", "/a"},
+		{"enqueue", d.id}, {"cancel-job", d.id, "1"},
+	}
 	for _, status := range []int{403, 501, 507} {
 		after(status).says("the first that is refused", many...)
 		for _, write := range writes {
@@ -66,6 +69,7 @@ func checkUncertainWrites(d driver) {
 		}
 	}
 	after(520, 403).want("rejected", "call", "GET", "kv", "/a")
+	after(404).want("rejected", "cancel-job", d.id, "1") // a server without the route says nothing about the job
 }
 
 // checkCancelledWrite cancels a write during its first attempt, which then fails. A repetition could overwrite a later write.
@@ -200,7 +204,7 @@ func checkSignatures(d driver) {
 	}
 	for method, count := range map[string]int{
 		"call": 3, "get": 1, "entry": 1, "put": 2, "delete": 1, "enqueue": 2, "follow": 5, "register": 3, "resolve": 1, "lock": 2, "work": 2,
-		"getFolder": 1, "subscribe": 2, "campaign": 3, "leader": 1,
+		"getFolder": 1, "subscribe": 2, "campaign": 3, "leader": 1, "cancelJob": 2,
 	} {
 		required := strings.Repeat(fmt.Sprintf("%q,", d.id), count)
 		refuses("if_revision", method, required+`{"if_revision":0}`)

@@ -23,6 +23,7 @@ const SIGNATURES = {
   delete: { parameters: ['key'], options: ['ifRevision', 'signal'] },
   enqueue: { parameters: ['queue', 'job'], options: ['delay', 'attempts', 'id', 'signal'] },
   enqueueAll: { parameters: ['queue', 'jobs'] },
+  cancelJob: { parameters: ['queue', 'number'], options: ['signal'] },
   follow: { parameters: ['prefix', 'machine', 'cache', 'apply', 'health'], options: ['tags'] },
   register: { parameters: ['service', 'instance', 'addr'], options: ['tags', 'weight', 'meta', 'health'] },
   resolve: { parameters: ['service'], options: ['tags', 'signal'] },
@@ -83,6 +84,11 @@ function checkQueue(queue) {
   if (!/^\w[\w.-]{0,127}$/.test(String(queue))) {
     throw invalid('queue', queue, "use 1 to 128 letters, digits, '_', '-' and '.', and do not begin with '-' or '.'");
   }
+}
+
+/** @param {unknown} number must not be text, because a deduplication ID such as '1042' would name another job */
+function checkJobNumber(number) {
+  if (!Number.isSafeInteger(number)) throw new TypeError('the number of a job must be the integer that enqueue has returned');
 }
 
 /** @param {unknown} prefix */
@@ -216,6 +222,7 @@ module.exports = {
   checkAddress,
   checkCall,
   checkFolder,
+  checkJobNumber,
   checkLabel,
   checkLimits,
   checkLock,

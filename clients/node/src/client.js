@@ -5,6 +5,7 @@ const {
   checkAddress,
   checkCall,
   checkFolder,
+  checkJobNumber,
   checkLabel,
   checkLimits,
   checkMachine,
@@ -85,8 +86,7 @@ class Client {
       const value = binary ? response.body : textOf(response.body, `the value of ${key}`, USE_BINARY);
       return { value, revision: Number(response.headers.get('Kvorum-Revision')) };
     } catch (error) {
-      // Without details, the server has no such route.
-      if (error instanceof RejectedError && error.status === 404 && error.details.error) return undefined;
+      if (isAbsence(error)) return undefined;
       throw error;
     }
   }
@@ -151,6 +151,20 @@ class Client {
   async enqueueAll(queue, jobs) {
     checkCall('enqueueAll', arguments);
     return enqueueAll(this.#transport, queue, jobs);
+  }
+
+  /** @type {api.Client['cancelJob']} */
+  async cancelJob(queue, number, { signal } = {}) {
+    checkCall('cancelJob', arguments);
+    checkQueue(queue);
+    checkJobNumber(number);
+    try {
+      await this.#transport.write('DELETE', pathOf('queues', queue, 'jobs', String(number)), {}, { signal });
+      return true;
+    } catch (error) {
+      if (isAbsence(error)) return false;
+      throw error;
+    }
   }
 
   /** @type {api.Client['follow']} */
@@ -232,6 +246,14 @@ class Client {
   [Symbol.asyncDispose]() {
     return this.close();
   }
+}
+
+/**
+ * Returns whether an error says that a key or job does not exist. Without details, status 404 says that the server has no such route.
+ * @param {unknown} error
+ */
+function isAbsence(error) {
+  return error instanceof RejectedError && error.status === 404 && Boolean(error.details.error);
 }
 
 /**

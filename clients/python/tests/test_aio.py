@@ -48,6 +48,11 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
         while await self.client.resolve(self.name) != ["10.0.0.1:80"]:
             await asyncio.sleep(0.05)
 
+    async def test_cancels_a_job_once(self):
+        number = await self.client.enqueue(self.name, "job", delay=3600)
+        self.assertTrue(await self.client.cancel_job(self.name, number))
+        self.assertFalse(await self.client.cancel_job(self.name, number))
+
     async def test_an_instance_does_not_pass_while_its_loop_is_blocked(self):
         def listed():
             return [instance["status"] for instance in read("services/" + self.name, all=True)["instances"]]
@@ -73,6 +78,7 @@ class AsyncClient(unittest.IsolatedAsyncioTestCase):
             ("delete", "k"),
             ("enqueue", "q", "j"),
             ("enqueue_all", "q", ["j"]),
+            ("cancel_job", "q", 1),
             ("call", "PUT", "kv"),
         ):
             async with kvorum.aio.Client(url) as client:

@@ -111,6 +111,9 @@ final class Driver {
             case "job" -> {
                 return client.enqueue(args.get(0), "job", Map.of("delay", duration(args.get(1)), "attempts", args.get(2), "id", args.get(3)));
             }
+            case "cancel-job" -> {
+                return client.cancelJob(args.get(0), Long.parseLong(args.get(1)));
+            }
             case "finish" -> FINISHED.get(args.get(0)).countDown();
             case "check" -> CHECKS.get(args.get(0)).run();
             case "entry" -> {

@@ -108,6 +108,7 @@ const commands = {
   withdraw: (service, name) => instances[`${service}/${name}`].close(),
   resolve: async (service, ...tags) => (await client.resolve(service, { tags })).join(' '),
   job: (queue, delay, attempts, id) => client.enqueue(queue, 'job', { delay: Number(delay), attempts: Number(attempts), id }),
+  'cancel-job': (queue, number) => client.cancelJob(queue, JSON.parse(number)),
   work(queue, ttl, style, timeout = '', finishWait = '0') {
     /** @param {() => void} check */
     async function wait(check) {

@@ -1,6 +1,7 @@
 """The driver of ../drivers_linux_test.go: driver.py URL USER"""
 
 import asyncio
+import json
 import logging
 import os
 import sys
@@ -195,6 +196,7 @@ COMMANDS: dict[str, Callable[..., object]] = {
     "resolve": lambda service, *tags: " ".join(client.resolve(service, tags=tags)),
     "work": work,
     "job": lambda queue, delay, attempts, id: client.enqueue(queue, "job", delay=int(delay), attempts=int(attempts), id=id),
+    "cancel-job": lambda queue, number: json.dumps(client.cancel_job(queue, json.loads(number))),
     "lock": lock,
     "campaign": campaign,
     "leader": lambda name: client.leader(name) or "none",

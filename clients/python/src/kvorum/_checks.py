@@ -22,6 +22,11 @@ def check_queue(name: object) -> None:
     _require(re.fullmatch("[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}", _text("queue", name)), "queue", name, rule)
 
 
+def check_job_number(number: object) -> None:
+    if isinstance(number, bool) or not isinstance(number, int):  # a deduplication ID such as "1042" would name another job
+        raise TypeError(f"the number of a job must be the int that enqueue has returned, not {type(number).__name__}")
+
+
 def check_folder(prefix: object) -> None:
     text = _text("folder", prefix)
     _require(text.endswith("/"), "folder", prefix, "it must end with a slash")

@@ -14,6 +14,7 @@ from . import _checks, _keys
 from ._batch import Enqueued, Job, enqueue_all
 from ._callbacks import blocking
 from ._election import read_leader
+from ._errors import RejectedError
 from ._folder import Folder, folder_of
 from ._follower import Follower
 from ._keys import Entry
@@ -148,6 +149,22 @@ class Client:
         The call is not atomic. If any job is refused or uncertain, it raises EnqueueError, whose results say which.
         """
         return enqueue_all(self._transport, queue, jobs)
+
+    def cancel_job(self, queue: str, number: int) -> bool:
+        """Delete a waiting or delayed job by the number from enqueue. Return False if there is no such job.
+
+        If a worker has claimed the job, or if it is dead, raise RejectedError with status 409. After UnavailableError,
+        the job may have been canceled.
+        """
+        _checks.check_queue(queue)
+        _checks.check_job_number(number)
+        try:
+            self._transport.write("DELETE", path_of("queues", queue, "jobs", str(number)))
+        except RejectedError as error:
+            if error.status == 404 and error.details:  # without details, the server has no such route
+                return False
+            raise
+        return True
 
     def follow(
         self,

@@ -105,6 +105,10 @@ class Client:
         """Add any number of jobs in their order, and return a result for each."""
         return await self._request(partial(self._client.enqueue_all, queue, listed(jobs)))
 
+    async def cancel_job(self, queue: str, number: int) -> bool:
+        """Delete a waiting or delayed job. Return False if there is no such job."""
+        return await self._request(partial(self._client.cancel_job, queue, number))
+
     async def follow(
         self,
         prefix: str,

@@ -142,7 +142,7 @@ public final class Kvorum implements AutoCloseable {
             var response = transport.sendForBytes(new Request("GET", "kv").with("key", key));
             return Optional.of(new Entry(response.body(), response.headers().firstValueAsLong("Kvorum-Revision").orElse(0)));
         } catch (RejectedException e) {
-            if (e.status == 404 && !e.details.isEmpty()) return Optional.empty(); // without details, the server has no such route
+            if (e.isAbsence()) return Optional.empty();
             throw e;
         }
     }
@@ -415,6 +415,27 @@ public final class Kvorum implements AutoCloseable {
      */
     public List<Enqueued> enqueueAll(String queue, List<Job> jobs) throws EnqueueException, InterruptedException {
         return new Batch(transport, queue, jobs).send();
+    }
+
+    /**
+     * Deletes a waiting or delayed job.
+     *
+     * @param queue the name of the queue
+     * @param number the result of {@link #enqueue(String, String)}
+     * @return false if there is no such job, as after it has finished
+     * @throws RejectedException with status 409 if a worker has claimed the job, or if it is dead
+     * @throws Failure if the request fails. After an {@link UnavailableException}, the job may have been canceled
+     * @throws InterruptedException if the thread is interrupted
+     */
+    public boolean cancelJob(String queue, long number) throws Failure, InterruptedException {
+        Arguments.checkQueue(queue);
+        try {
+            transport.send(new Request("DELETE", Request.pathOf("queues", queue, "jobs", Long.toString(number))).asWrite());
+            return true;
+        } catch (RejectedException e) {
+            if (e.isAbsence()) return false;
+            throw e;
+        }
     }
 
     /**

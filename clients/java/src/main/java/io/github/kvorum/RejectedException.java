@@ -16,4 +16,9 @@ public sealed class RejectedException extends Kvorum.Failure permits BusyExcepti
         super(status, message, null);
         this.details = details;
     }
+
+    /** Returns whether a key or job does not exist. Without details, status 404 says that the server has no such route. */
+    boolean isAbsence() {
+        return status == 404 && !details.isEmpty();
+    }
 }
