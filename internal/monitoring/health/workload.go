@@ -29,6 +29,7 @@ type Workload struct {
 	DownServices []string // services without a passing instance
 	Rejections   []Rejection
 	DeadJobs     []DeadJobs
+	LongJobs     []LongJob // at most one for each queue
 
 	AbandonedReleases []string // folders whose newest release has lost its publisher
 	SharedNames       []string // machine names that several processes use
@@ -54,14 +55,24 @@ type DeadJobs struct {
 	Count int
 }
 
+// LongJob is a job that runs far longer than the finished jobs of its queue.
+type LongJob struct {
+	Queue, Worker string
+	ID            int64
+	Running       time.Duration
+
+	Finished int           // the number of jobs with which it was compared
+	Longest  time.Duration // among those
+}
+
 // Findings returns what to do about a workload.
 //
 // Scripts rely on the exit code of doctor, which counts every level except Hint. Therefore only the findings of Usage
 // may have another level, and the others are hints that need attention.
 func (w Workload) Findings() []Todo {
 	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections), aboutSharedReports(w.SharedReportRoles),
-		aboutAbandonedReleases(w.AbandonedReleases), aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(),
-		aboutSharedNames(w.SharedNames), w.aboutKeyLifetime(), w.Setback.findings(), w.Usage.findings())
+		aboutAbandonedReleases(w.AbandonedReleases), aboutDeadJobs(w.DeadJobs), aboutLongJobs(w.LongJobs), w.aboutQuotas(),
+		w.aboutHistory(), aboutSharedNames(w.SharedNames), w.aboutKeyLifetime(), w.Setback.findings(), w.Usage.findings())
 	all = append(all, aboutFailingInstances(w.DegradedServices)...)
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
@@ -182,6 +193,30 @@ func aboutDeadJobs(queues []DeadJobs) []Todo {
 		Commands: []string{"kvorum queues dead " + names[0], "kvorum queues retry " + names[0]}, // a name needs no quotes
 		Page:     "queues", PageTitle: "Show the queues",
 	}}
+}
+
+func aboutLongJobs(jobs []LongJob) []Todo {
+	if len(jobs) == 0 {
+		return nil
+	}
+	var names []string
+	for _, j := range jobs {
+		names = append(names, j.Queue)
+	}
+	j := jobs[0]
+	t := Todo{
+		ID: "job-runs-long", Level: Hint, Attention: true,
+		Title: "Jobs in the queues " + firstNames(names) + " run far longer than usual",
+		Text: fmt.Sprintf("Job %d of %s has been running for %v, whereas %d recent jobs took at most %v. Its worker is %s. "+
+			"If it hangs, restart that worker, so that the job is delivered again, and give the worker a timeout.",
+			j.ID, j.Queue, j.Running.Round(time.Second), j.Finished, j.Longest.Round(time.Second), show(cmp.Or(j.Worker, "unknown"), 100)),
+		Commands: []string{"kvorum queues claims " + j.Queue}, // a name needs no quotes
+		Page:     "queues", PageTitle: "Show the queues",
+	}
+	if len(jobs) == 1 {
+		t.Title = fmt.Sprintf("Job %d in the queue %s runs far longer than usual", j.ID, j.Queue)
+	}
+	return []Todo{t}
 }
 
 // aboutQuotas returns the findings for quotas that are almost used, except those that Usage has already reported.

@@ -2,11 +2,9 @@ package httpapi
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
-	"github.com/kvorum/kvorum/internal/feature/queue"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/feature/services"
 	"github.com/kvorum/kvorum/internal/monitoring/health"
@@ -65,11 +63,11 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 			w.AbandonedReleases = append(w.AbandonedReleases, f.Folder)
 		}
 	}
-	dead, err := read(mon.member, r, (*reader).deadJobs)
+	queues, err := read(mon.member, r, func(r *reader) (*queueSurvey, error) { return r.surveyQueues(access) })
 	if err != nil {
 		return nil, err
 	}
-	w.DeadJobs = *dead
+	w.DeadJobs, w.LongJobs = queues.dead, queues.long
 	if w.Setback, err = recentSetback(view, time.Now()); err != nil {
 		return nil, err
 	}
@@ -135,31 +133,4 @@ func addServices(w *health.Workload, all []*services.Service, access state.Acces
 			w.DegradedServices = append(w.DegradedServices, s.Name)
 		}
 	}
-}
-
-// deadJobs counts the dead jobs in the first queue.ListMax queues.
-func (r *reader) deadJobs() (*[]health.DeadJobs, error) {
-	level, err := r.keys.Level(queue.Prefix, r.spans)
-	if err != nil {
-		return nil, err
-	}
-	queues, err := level.Page(0, queue.ListMax)
-	if err != nil {
-		return nil, err
-	}
-	var all []health.DeadJobs
-	for _, q := range queues {
-		name := strings.TrimSuffix(strings.TrimPrefix(q.Key, queue.Prefix), "/")
-		if !q.Folder || queue.CheckName(name) != nil {
-			continue
-		}
-		dead, err := r.keys.Below(queue.DeadPrefix(name), r.spans)
-		if err != nil {
-			return nil, err
-		}
-		if dead.Keys > 0 {
-			all = append(all, health.DeadJobs{Queue: name, Count: dead.Keys})
-		}
-	}
-	return &all, nil
 }
