@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/system/resolve"
 )
@@ -44,6 +45,23 @@ func (s *Session) connect(ctx context.Context) error {
 		defer cancel()
 	}
 	return s.LogIn(ctx)
+}
+
+// Unreachable returns a failure that names the cause for each endpoint if none can be reached, and otherwise nil. A gRPC call would
+// instead wait for a connection until its deadline, and then report only a timeout.
+func (s *Session) Unreachable(ctx context.Context) *exit.Failure {
+	if couldConnect(ctx, s.ActiveConnection()) {
+		return nil
+	}
+	var hints []string
+	for _, endpoint := range s.Config.Endpoints {
+		hint, open := Probe(ctx, endpoint, s.Config.TLS, ProbeTimeout)
+		if open || ctx.Err() != nil {
+			return nil
+		}
+		hints = append(hints, hint)
+	}
+	return &exit.Failure{Code: exit.BadConnection, Err: errors.New("no endpoint can be reached"), Hint: strings.Join(hints, "\n")}
 }
 
 // TerminalOf returns the command's standard error if that is a terminal, or else a writer that

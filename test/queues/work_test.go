@@ -60,16 +60,6 @@ func TestWork_ReleasesAJobWhoseCommandExitsCleanlyAfterASignal(t *testing.T) {
 	}
 }
 
-// Producers can read the reason of a failed job, and the error output of a command may contain its secrets.
-func TestWork_StoresNoErrorOutput(t *testing.T) {
-	testenv.Full(t)
-	t.Parallel()
-	u := cluster.Start(t, cluster.Options{}).User()
-	u.Run("enqueue q job --attempts 1")
-	u.Start("work q --drain -- sh -c", "echo password >&2; exit 3").Ends(0, "(?s)password\n.*job 1, attempt 1: exit status 3")
-	u.Want("GET queues/q/dead", "", 200, `"error":"exit status 3"`)
-}
-
 func TestWork_RenewsClaimOfLongJob(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

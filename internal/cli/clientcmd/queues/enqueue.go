@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/connectivity"
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
@@ -59,6 +60,9 @@ lines that have the same number and text as in the first.`,
 				query.Set("id", id)
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				if f := s.Unreachable(ctx); f != nil && !awaitConnection(ctx, s) {
+					return f
+				}
 				if len(args) == 1 {
 					if err := s.CheckPipedPassword(ctx); err != nil {
 						return err
@@ -99,6 +103,19 @@ lines that have the same number and text as in the first.`,
 	cmd.Flags().StringVar(&id, "id", "", "deduplication ID: for 10 minutes, further jobs with it are not added")
 	cmd.Flags().BoolVar(&lines, "lines", false, "add each line of standard input as a job")
 	return cmd
+}
+
+// awaitConnection gives a server the timeout of the command to appear, as a put does. No job is sent meanwhile, so a failure is certain.
+func awaitConnection(ctx context.Context, s *cli.Session) bool {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	conn := s.ActiveConnection()
+	for state := conn.GetState(); state != connectivity.Ready; state = conn.GetState() {
+		if !conn.WaitForStateChange(ctx, state) {
+			return false
+		}
+	}
+	return true
 }
 
 func printAdded(added queue.Added) printer.Output {

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"os/exec"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,6 +36,7 @@ type runner struct {
 
 	cmd   *cobra.Command
 	guard *child.Guard
+	tee   *child.Tee // of the standard error
 }
 
 // WorkCommand returns the command work.
@@ -44,7 +47,9 @@ func WorkCommand(a *cli.App) *cobra.Command {
 		Short: "Run a command for each job of a queue",
 		Long: `Take jobs from a queue, oldest first, and run a command for each, with the job on
 its standard input. Exit code 0 acknowledges the job. After any other, the job is
-retried with exponential backoff, and is dead after its last attempt.
+retried with exponential backoff, and is dead after its last attempt. The end of the
+command's standard error is stored as the reason, which anyone who may read the queue
+can see.
 
 A job is delivered at least once: if a worker dies, another one gets the job after
 --ttl. KVORUM_QUEUE, KVORUM_JOB and KVORUM_JOB_ATTEMPT identify it for the command.
@@ -65,8 +70,11 @@ can finish. A job that is interrupted in this way does not use up an attempt. Wi
 			if err := w.check(); err != nil {
 				return err
 			}
-			// A worker may start during an outage.
-			return a.Connect(cmd, w.run, cli.Lazy, cli.NoDeadline, cli.ExitByStatus, cli.Needs(rights.Write(rights.Queue(w.queue))))
+			options := []cli.Option{cli.NoDeadline, cli.ExitByStatus, cli.Needs(rights.Write(rights.Queue(w.queue)))}
+			if !w.drain {
+				options = append(options, cli.Lazy) // it may start during an outage
+			}
+			return a.Connect(cmd, w.run, options...)
 		},
 	}
 	cli.SecondsVar(cmd.Flags(), &w.ttl, "ttl", txn.Seconds(queue.TTLDefault),
@@ -97,14 +105,21 @@ func (w *runner) check() error {
 }
 
 func (w *runner) run(ctx context.Context, s *cli.Session) (err error) {
+	logf := func(format string, args ...any) { cli.Logf(w.cmd, format, args...) }
+	if f := s.Unreachable(ctx); f != nil && w.drain {
+		return f
+	} else if f != nil {
+		logf("%v, retrying. %s", f.Err, strings.ReplaceAll(f.Hint, "\n", " "))
+	}
 	if w.guard, err = child.NewGuard(); err != nil {
 		return err
 	}
 	defer w.guard.Close()
+	w.tee = child.NewTee(w.guard, w.cmd.ErrOrStderr(), w.cmd.ErrOrStderr(), logf) // a buffer would drop output if its reader fell behind
+	defer w.tee.Close()
 	jobs := worker.Worker{
 		Conn: s.Conn, Queue: w.queue, TTL: time.Duration(w.ttl) * time.Second, Concurrency: w.concurrency, Drain: w.drain,
-		Program: w.command[0], CLI: w.cmd.Root().Name(), Execute: w.execute,
-		Logf: func(format string, args ...any) { cli.Logf(w.cmd, format, args...) },
+		Program: w.command[0], CLI: w.cmd.Root().Name(), Execute: w.execute, Logf: logf,
 	}
 	err = jobs.Run(ctx)
 	if worker.IsDenial(err) {
@@ -121,10 +136,21 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 	if r, ok := worker.Unstarted(ctx, claim); ok {
 		return r
 	}
+	stderr, finish, err := w.tee.Open(ctx)
+	if err != nil {
+		return worker.Result{Failure: err, Fatal: &exit.Failure{Code: exit.Error, Err: err}}
+	}
+	r := w.supervise(ctx, j, claim, signals, stderr)
+	r.Output = finish()
+	return r
+}
+
+// supervise runs the command for a job.
+func (w *runner) supervise(ctx context.Context, j *worker.Job, claim *tenure.Tenure, signals <-chan os.Signal, stderr io.Writer) worker.Result {
 	p, err := w.guard.Start(child.Command{
 		Args:  w.command,
 		Env:   []string{"KVORUM_QUEUE=" + w.queue, "KVORUM_JOB=" + itoa(j.ID), "KVORUM_JOB_ATTEMPT=" + itoa(j.Attempt)},
-		Stdin: bytes.NewReader(j.Body), Stdout: w.cmd.OutOrStdout(), Stderr: w.cmd.ErrOrStderr(),
+		Stdin: bytes.NewReader(j.Body), Stdout: w.cmd.OutOrStdout(), Stderr: stderr,
 	})
 	if err != nil {
 		return worker.Result{Failure: err, Fatal: &exit.Failure{Code: exit.Error, Err: err}}
@@ -145,7 +171,7 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 		r.Failure = fmt.Errorf("the claim was lost, because %w", o.Lost)
 	case o.Lost != nil:
 		r.Failure = fmt.Errorf("stopped: the claim was lost, because %w", o.Lost)
-	case o.Err != nil && (child.ReaderExited(w.cmd.OutOrStdout()) || child.ReaderExited(w.cmd.ErrOrStderr())):
+	case o.Err != nil && child.ReaderExited(w.cmd.OutOrStdout()):
 		// Every further job would fail too. Discarding the output instead would lose the results of "work -- cat | ...".
 		r.Interrupted, r.Fatal = true, &exit.Failure{Code: exit.Error, Err: errOutputClosed}
 	case o.Err != nil:

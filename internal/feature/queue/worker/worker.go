@@ -180,6 +180,9 @@ func (w *Worker) reportingContext(ctx context.Context) (context.Context, context
 func (w *Worker) reportFailure(ctx, running context.Context, j *Job, result Result) {
 	w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
 	how := queue.Release{Delay: queue.BackOff, Error: result.Failure.Error(), Interrupted: result.Interrupted}
+	if result.Output != "" && !result.Interrupted {
+		how.Error += ": " + result.Output
+	}
 	switch {
 	case result.Permanent:
 		how.Permanent = true
@@ -244,6 +247,9 @@ type Result struct {
 	Failure     error // nil if the job is done
 	Interrupted bool  // the job is not at fault, for example because the worker is stopping
 	Fatal       error // the worker cannot go on
+
+	// Output is the end of a command's error output. It follows Failure in the stored reason, but not in the log.
+	Output string
 
 	// These replace the backoff after a failure. They exclude each other, and Interrupted.
 	Permanent bool           // the job is dead at once
