@@ -50,10 +50,23 @@ func TestRestorePrefix_FromASnapshot(t *testing.T) {
 		"/app/ --backup state.db --until 2": "until",
 		"/app/ --backup damaged.db":         "Nothing was changed",
 		"/app/ --backup state.db --at ''":   "--at is empty",
+		"/app/ --at 2 --until ''":           "--until is empty",
 		"/app/ --backup missing":            "missing",
 		"/app/ --at 2 --identity key":       "require --backup",
 	} {
 		if _, err := r.try(t.Context(), r.env, "TMPDIR=$PWD/tmp kvorum restore-prefix "+command); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v", command, err)
+		}
+	}
+	r.run(t, "mkdir empty && kvorum user add guest:secret")
+	for command, want := range map[string]string{
+		"restore-prefix /app/ --backup empty":                          "name the location of the backups\nNothing was changed",
+		"restore-prefix /app/ --backup damaged.db --user root:wrong":   "authentication failed",
+		"restore-prefix /app/ --backup damaged.db --user guest:secret": "permission denied",
+		"restore empty --data-dir restored":                            `or use "kvorum restore-prefix"`,
+		"restore state.db --data-dir restored --at ''":                 "--at is empty",
+	} {
+		if _, err := r.try(t.Context(), r.env, "TMPDIR=$PWD/tmp kvorum "+command); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: %v", command, err)
 		}
 	}

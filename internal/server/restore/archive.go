@@ -163,11 +163,13 @@ func (o *ArchiveOptions) replace(
 	return kept, nil
 }
 
+// ErrNoBackup is the error for a location without a full backup.
+var ErrNoBackup = errors.New("there is no backup")
+
 // choose returns the newest backup that is not later than o.At and o.Revision.
 func (o *ArchiveOptions) choose(backups []archive.Backup) (archive.Backup, error) {
 	if len(backups) == 0 {
-		return archive.Backup{}, fmt.Errorf("there is no backup in %s: name the location of the backups, "+
-			`or use "kvorum restore-prefix" to restore a folder of keys`, archive.Redacted(o.From.Location))
+		return archive.Backup{}, fmt.Errorf("%w in %s: name the location of the backups", ErrNoBackup, archive.Redacted(o.From.Location))
 	}
 	for _, b := range slices.Backward(backups) {
 		withinTime := o.At.IsZero() || !b.Time.After(o.At)

@@ -35,26 +35,39 @@ func (b *backupFlags) register(a *cli.App, cmd *cobra.Command) {
 	})
 }
 
-// load returns the saved keys of a prefix at the point at, or in the newest state if that is empty. It returns nil without --backup.
-func (b *backupFlags) load(cmd *cobra.Command, prefix, at string) (*cli.SavedFolder, error) {
-	o := b.options
+// choose validates the flags, and selects the state at the point at, or the newest one if that is empty.
+func (b *backupFlags) choose(cmd *cobra.Command, at string) error {
+	o := &b.options
 	switch {
 	case cmd.Flags().Changed("backup") && o.From.Location == "":
-		return nil, exit.BadArgsf("--backup is empty")
+		return exit.BadArgsf("--backup is empty")
 	case o.From.Location == "" && (o.From.IdentityFile != "" || o.History != ""):
-		return nil, exit.BadArgsf("--identity and --history require --backup")
+		return exit.BadArgsf("--identity and --history require --backup")
 	case o.From.Location == "" && at == "":
-		return nil, exit.BadArgsf("--at is missing: %s", timeparse.PointHelp)
+		return exit.BadArgsf("--at is missing: %s", timeparse.PointHelp)
 	case cmd.Flags().Changed("at") && at == "":
-		return nil, exit.BadArgsf("--at is empty")
-	case o.From.Location == "":
-		return nil, nil
-	case at != "":
+		return exit.BadArgsf("--at is empty")
+	case cmd.Flags().Changed("until") && cmd.Flag("until").Value.String() == "":
+		return exit.BadArgsf("--until is empty")
+	case o.From.Location != "" && at != "":
 		point, err := timeparse.ParsePoint(at, time.Now())
 		if err != nil {
-			return nil, exit.BadArgsf("%w", err)
+			return exit.BadArgsf("%w", err)
 		}
 		o.At, o.Revision = point.Time, point.Revision
+	}
+	return nil
+}
+
+// load returns the saved keys of a prefix, or nil without --backup. Reading the backups may take many minutes, so it first checks
+// that the cluster accepts the user.
+func (b *backupFlags) load(ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string) (*cli.SavedFolder, error) {
+	o := b.options
+	if o.From.Location == "" {
+		return nil, nil
+	}
+	if err := tryRead(ctx, s, prefix); err != nil {
+		return nil, err
 	}
 	progress := tty.NewProgress(cmd)
 	o.Prefix, o.Progress = prefix, progress.Set

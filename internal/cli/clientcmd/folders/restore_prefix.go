@@ -78,8 +78,7 @@ they exceed the limits of a transaction.`,
 					return err
 				}
 			}
-			saved, err := flags.backup.load(cmd, args[0], flags.at.Text)
-			if err != nil {
+			if err := flags.backup.choose(cmd, flags.at.Text); err != nil {
 				return err
 			}
 			need := rights.Write(rights.Prefix(args[0]))
@@ -87,8 +86,12 @@ they exceed the limits of a transaction.`,
 				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				saved, err := flags.backup.load(ctx, cmd, s, args[0])
+				if err != nil {
+					return err
+				}
 				result := &restored{Prefix: args[0], DryRun: flags.dryRun}
-				err := flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
+				err = flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
 					return restorePrefix(ctx, a, cmd, s, args[0], saved, flags, result)
 				})
 				result.Machines = withOutcomes(flags.wait.awaited)
@@ -108,20 +111,22 @@ they exceed the limits of a transaction.`,
 	return cli.Narrated(cmd)
 }
 
+// tryRead returns the error of a read of all keys with a prefix.
+func tryRead(ctx context.Context, s *cli.Session, prefix string) error {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	_, err := s.Client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
+	return err
+}
+
 // checkReadable returns an error if the user may not read the whole prefix: the server omits such keys from the
 // differences. The owner of the folder /app/ may call it /app, and only gets a note.
 func checkReadable(ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string) error {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
-	defer cancel()
-	read := func(prefix string) error {
-		_, err := s.Client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
-		return err
-	}
-	err := read(prefix)
+	err := tryRead(ctx, s, prefix)
 	if !cli.IsDenial(err) {
 		return nil // any other failure does not affect the result
 	}
-	if folder := FolderPrefix(prefix); read(folder) == nil {
+	if folder := FolderPrefix(prefix); tryRead(ctx, s, folder) == nil {
 		cmd.PrintErrf("Outside the folder %q, any keys that this user may not read were left out.\n", folder)
 		return nil
 	}

@@ -204,6 +204,9 @@ kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
 kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if cmd.Flags().Changed("at") && at == "" { // as from an unset variable; the newest state is not what was meant
+				return errors.New("--at is empty: name a state, or omit the flag to restore the newest one")
+			}
 			local.UseServiceBackups()
 			tuning.PrepareProcess(cmd.Context())
 			settings, err := local.ServerSettings(name)
@@ -250,6 +253,9 @@ kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 				return err
 			})
 			progress.Finish()
+			if errors.Is(err, restore.ErrNoBackup) { // the argument may be a prefix of keys
+				err = fmt.Errorf(`%w, or use "kvorum restore-prefix" to restore a folder of keys`, err)
+			}
 			if err != nil {
 				return fmt.Errorf("%w; nothing was restored, and %s is unchanged", err, o.DataDir)
 			}
