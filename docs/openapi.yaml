@@ -677,6 +677,8 @@ paths:
       summary: List the queues
       x-permission: [any user]
       x-consistency: linearizable
+      parameters:
+        - {name: after, in: query, schema: {type: string}, description: 'The last name of the previous page, if that was not complete.'}
       responses:
         "200":
           description: Success.
@@ -839,10 +841,15 @@ paths:
       x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The revision field of the list of dead jobs. Refuse if they have changed since.}
+        - {name: count, in: query, schema: {type: integer, format: int64}, description: The remaining field of the first page of that list. Required with revision.}
       responses:
         "200":
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueCount'}}}
+        "409":
+          description: The jobs have changed since that revision.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
     get:
       operationId: listDead
@@ -868,12 +875,16 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The revision field of the list of dead jobs. Refuse if they have changed since.}
       responses:
         "200":
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueCount'}}}
         "404":
           description: There is no such dead job.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "409":
+          description: The jobs have changed since that revision.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /queues/{name}/delayed:
@@ -965,10 +976,17 @@ paths:
       x-consistency: write
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The revision field of the list of dead jobs. Refuse if they have changed since.}
+        - {name: count, in: query, schema: {type: integer, format: int64}, description: The remaining field of the first page of that list. Required with revision.}
       responses:
         "200":
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueCount'}}}
+        "409":
+          description: The jobs have changed since that revision.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /queues/{name}/retry/{id}:
     post:
@@ -980,6 +998,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The revision field of the list of dead jobs. Refuse if they have changed since.}
       responses:
         "200":
           description: Success.
@@ -987,6 +1006,11 @@ paths:
         "404":
           description: There is no such dead job.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "409":
+          description: The jobs have changed since that revision.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "413":
+          $ref: '#/components/responses/TooLarge'
         default: {$ref: '#/components/responses/Error'}
   /queues/{name}/take:
     post:
@@ -2391,6 +2415,8 @@ components:
       properties:
         jobs: {type: array, items: {$ref: '#/components/schemas/QueueJob'}}
         next: {type: integer, format: int64}
+        remaining: {type: integer, format: int64, description: 'Only for dead jobs: their number on this page and all later ones.'}
+        revision: {type: integer, format: int64, description: 'Only for dead jobs: the revision of the list.'}
     QueueReleased:
       type: object
       required: [dead, delay]

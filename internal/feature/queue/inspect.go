@@ -55,13 +55,24 @@ const PageMax = 100
 type Page struct {
 	Jobs []Job `json:"jobs"`
 	Next int64 `json:"next,omitempty"` // the value of after for the next page; 0 on the last
+
+	Revision  int64 `json:"revision,omitempty" doc:"Only for dead jobs: the revision of the list."`
+	Remaining int64 `json:"remaining,omitempty" doc:"Only for dead jobs: their number on this page and all later ones."`
+}
+
+// rangeAfter returns a request for the keys in a folder whose jobs have an ID above after.
+func rangeAfter(k queueplan.Keys, folder string, after int64) *pb.RangeRequest {
+	return &pb.RangeRequest{Key: []byte(k.Of(folder, after+1)), RangeEnd: []byte(k.Of(folder, queueplan.IDEnd))}
 }
 
 func readPage(ctx context.Context, s kvstore.Store, k queueplan.Keys, folder string, after int64) (Page, error) {
-	r, err := s.KV.Range(ctx, &pb.RangeRequest{
-		Key: []byte(k.Of(folder, after+1)), RangeEnd: []byte(k.Of(folder, queueplan.IDEnd)), Limit: PageMax,
-	})
+	request := rangeAfter(k, folder, after)
+	request.Limit = PageMax
+	r, err := s.KV.Range(ctx, request)
 	p := Page{Jobs: []Job{}}
+	if folder == queueplan.Dead {
+		p.Revision, p.Remaining = r.GetHeader().GetRevision(), r.GetCount()
+	}
 	for _, pair := range r.GetKvs() {
 		if id := k.IDOf(folder, string(pair.Key)); id != 0 {
 			job := jobOf(id, pair.Value)

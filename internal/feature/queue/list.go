@@ -33,10 +33,10 @@ func List(ctx context.Context, s kvstore.Store, limit int) (Listing, error) {
 	return listOf(ctx, s, names(ctx, s, txn.Prefix(Prefix)), limit)
 }
 
-// listVisible returns up to limit of the queues that a caller may read. If that is not all of them, it searches the ranges that the
-// caller's user was granted, so that other teams' queues cost nothing. Without the name of that user, the host finds all names.
-func listVisible(ctx context.Context, host, caller kvstore.Store, user string, limit int) (Listing, error) {
-	l, err := List(ctx, caller, limit)
+// listVisible returns up to limit of the queues within a range that a caller may read. If that is not all of them, it searches the ranges
+// that the caller's user was granted, so that other teams' queues cost nothing. Without the name of that user, the host finds all names.
+func listVisible(ctx context.Context, host, caller kvstore.Store, user string, within *pb.RangeRequest, limit int) (Listing, error) {
+	l, err := listOf(ctx, caller, names(ctx, caller, within), limit)
 	if !kvstore.Is(err, rpctypes.ErrPermissionDenied) {
 		return l, err
 	}
@@ -47,9 +47,12 @@ func listVisible(ctx context.Context, host, caller kvstore.Store, user string, l
 		}
 	}
 	if areKnown {
+		for _, r := range granted {
+			r.Key = []byte(max(string(r.Key), string(within.Key)))
+		}
 		return listOf(ctx, caller, names(ctx, caller, granted...), limit)
 	}
-	return listOf(ctx, caller, names(ctx, host, txn.Prefix(Prefix)), limit)
+	return listOf(ctx, caller, names(ctx, host, within), limit)
 }
 
 // listOf returns up to limit of some queues, and skips those that the store's user may not read.

@@ -22,33 +22,76 @@ type Repair func(ctx context.Context, s kvstore.Store, name string, id int64, pr
 
 // Retry is the Repair that returns dead jobs to their original positions, and resets their attempts.
 func Retry(ctx context.Context, s kvstore.Store, name string, id int64, progress func(int64)) (int64, error) {
-	k := keysOf(name)
-	return changeDead(ctx, s, name, id, progress, func(j Job) txn.Op {
-		record := queueplan.ParseRecord(j.stored.Value)
-		record.Attempts = 0
-		return txn.Put(k.Of(queueplan.Jobs, j.ID), record.Encode(), 0)
-	})
+	return changeDead(ctx, s, name, selection{id: id}, progress, requeue)
 }
 
 // Discard is the Repair that deletes dead jobs.
 func Discard(ctx context.Context, s kvstore.Store, name string, id int64, progress func(int64)) (int64, error) {
-	return changeDead(ctx, s, name, id, progress, func(j Job) txn.Op { return txn.Delete(keysOf(name).Of(queueplan.Body, j.ID)) })
+	return changeDead(ctx, s, name, selection{id: id}, progress, deleteBody)
 }
 
-// changeDead deletes the keys of dead jobs, each together with another operation.
-func changeDead(
-	ctx context.Context, s kvstore.Store, name string, id int64, progress func(int64), with func(Job) txn.Op,
-) (changed int64, _ error) {
+// A disposal returns the operation that accompanies the deletion of a dead job's key.
+type disposal func(queueplan.Keys, Job) txn.Op
+
+func requeue(k queueplan.Keys, j Job) txn.Op {
+	record := queueplan.ParseRecord(j.stored.Value)
+	record.Attempts = 0
+	return txn.Put(k.Of(queueplan.Jobs, j.ID), record.Encode(), 0)
+}
+
+func deleteBody(k queueplan.Keys, j Job) txn.Op { return txn.Delete(k.Of(queueplan.Body, j.ID)) }
+
+// A selection names the dead jobs to change.
+type selection struct {
+	id int64 // of one job, or All
+
+	// If revision is not 0, the caller has listed the selected jobs at that revision, and count is their number.
+	revision, count int64
+}
+
+func (sel selection) includes(j Job) bool {
+	return (sel.id == All || j.ID == sel.id) && (sel.revision == 0 || j.stored.ModRevision <= sel.revision)
+}
+
+// checkUnchanged returns an error unless the selected jobs are those that the caller has listed. If none has died since, jobs can only
+// have left, which changes their number. So the check needs no history, which may be compacted.
+func (sel selection) checkUnchanged(ctx context.Context, s kvstore.Store, name string) error {
+	if sel.revision == 0 {
+		return nil
+	}
 	k := keysOf(name)
-	for after := max(0, id-1); ; {
+	newer := rangeAfter(k, queueplan.Dead, 0)
+	if sel.id != All {
+		newer = &pb.RangeRequest{Key: []byte(k.Of(queueplan.Dead, sel.id))}
+	}
+	newer.MinModRevision, newer.Limit, newer.KeysOnly = sel.revision+1, 1, true
+	r, err := s.KV.Range(ctx, newer)
+	if err != nil {
+		return err
+	}
+	// Count ignores the filter. A revision in the future is from before a restore.
+	if len(r.Kvs) > 0 || (sel.id == All && r.Count != sel.count) || sel.revision > r.Header.Revision {
+		return kvstore.Errorf(http.StatusConflict, "the dead jobs of the queue %q have changed since they were listed, so nothing was done", name)
+	}
+	return nil
+}
+
+// changeDead deletes the keys of dead jobs, each together with another operation. If the selection has a revision, a job that dies while
+// the pages are processed is left unchanged.
+func changeDead(ctx context.Context, s kvstore.Store, name string, sel selection, progress func(int64), with disposal) (changed int64, _ error) {
+	if err := sel.checkUnchanged(ctx, s, name); err != nil {
+		return 0, err
+	}
+	k := keysOf(name)
+	for after := max(0, sel.id-1); ; {
 		p, err := readPage(ctx, s, k, queueplan.Dead, after)
 		if err != nil {
 			return changed, err
 		}
 		request := &pb.TxnRequest{}
 		for _, j := range p.Jobs {
-			if key := k.Of(queueplan.Dead, j.ID); id == All || j.ID == id {
-				request.Success = append(request.Success, txn.Nested(txn.If(txn.Modified(key, j.stored.ModRevision), txn.Delete(key), with(j))))
+			if key := k.Of(queueplan.Dead, j.ID); sel.includes(j) {
+				request.Success = append(request.Success, txn.Nested(txn.If(txn.Modified(key, j.stored.ModRevision), txn.Delete(key), with(k, j))))
 			}
 		}
 		written, err := s.KV.Txn(ctx, request)
@@ -60,10 +103,10 @@ func changeDead(
 		if progress != nil {
 			progress(changed)
 		}
-		if err == nil && id != All && changed == 0 {
-			err = kvstore.Errorf(http.StatusNotFound, "the queue %q has no dead job %d", name, id)
+		if err == nil && sel.id != All && changed == 0 {
+			err = kvstore.Errorf(http.StatusNotFound, "the queue %q has no dead job %d", name, sel.id)
 		}
-		if after = p.Next; err != nil || id != All || after == 0 {
+		if after = p.Next; err != nil || sel.id != All || after == 0 {
 			return changed, err
 		}
 	}

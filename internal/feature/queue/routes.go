@@ -3,6 +3,7 @@ package queue
 import (
 	"cmp"
 	"context"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -43,17 +44,22 @@ func (m *Module) Routes() []route.Route {
 		job     = route.Integer("id", "ID of the job.")
 		after   = route.Integer("after", "The next field of the previous page.")
 
+		listed = route.Integer("revision", "The revision field of the list of dead jobs. Refuse if they have changed since.")
+		count  = route.Integer("count", "The remaining field of the first page of that list. Required with revision.")
+
 		reads, writes = needs(permission.Read), needs(permission.ReadWrite)
 	)
 	const (
 		path      = "/api/v1/queues/{name}"
 		ended     = "The claim has expired or ended."
 		noDeadJob = "There is no such dead job."
+		changed   = "The jobs have changed since that revision."
 	)
 	return route.Tagged("queues", []route.Route{
 		{
 			Pattern: "GET /api/v1/queues", Name: "listQueues", Summary: "List the queues",
-			Serve: m.serveList, Returns: Listing{},
+			Parameters: []route.Parameter{route.Text("after", "The last name of the previous page, if that was not complete.")},
+			Serve:      m.serveList, Returns: Listing{},
 		},
 		{
 			Pattern: "POST " + path, Name: "enqueue", Summary: "Add a job",
@@ -183,25 +189,27 @@ func (m *Module) Routes() []route.Route {
 		},
 		{
 			Pattern: "DELETE " + path + "/dead", Name: "discardAll", Summary: "Delete all dead jobs",
-			Parameters: []route.Parameter{name},
-			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
+			Parameters: []route.Parameter{name, listed, count},
+			Serve:      named(serveDead(deleteBody)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{409: changed},
 		},
 		{
 			Pattern: "DELETE " + path + "/dead/{id}", Name: "discard", Summary: "Delete a dead job",
-			Parameters: []route.Parameter{name, job},
-			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
-			Statuses: map[int]string{404: noDeadJob},
+			Parameters: []route.Parameter{name, job, listed},
+			Serve:      named(serveDead(deleteBody)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: noDeadJob, 409: changed},
 		},
 		{
 			Pattern: "POST " + path + "/retry", Name: "retryAll", Summary: "Retry all dead jobs",
-			Parameters: []route.Parameter{name},
-			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
+			Parameters: []route.Parameter{name, listed, count},
+			Serve:      named(serveDead(requeue)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{409: changed},
 		},
 		{
 			Pattern: "POST " + path + "/retry/{id}", Name: "retry", Summary: "Retry a dead job",
-			Parameters: []route.Parameter{name, job},
-			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
-			Statuses: map[int]string{404: noDeadJob},
+			Parameters: []route.Parameter{name, job, listed},
+			Serve:      named(serveDead(requeue)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: noDeadJob, 409: changed},
 		},
 	})
 }
@@ -248,7 +256,14 @@ func (m *Module) serveList(r *route.Request) (any, error) {
 	if user == r.Header.Get("Authorization") { // a token that does not name its user
 		user = ""
 	}
-	return listVisible(r.Context(), m.host.Store, r.Store, user, ListMax)
+	within := txn.Prefix(Prefix)
+	if after := r.Params.Get("after"); after != "" {
+		if CheckName(after) != nil {
+			return nil, kvstore.Invalid("after", "must be the name of a queue")
+		}
+		within.Key = txn.Prefix(PrefixOf(after)).RangeEnd
+	}
+	return listVisible(r.Context(), m.host.Store, r.Store, user, within, ListMax)
 }
 
 func serveGet(r *route.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
@@ -404,15 +419,28 @@ func servePage(read func(context.Context, kvstore.Store, string, int64) (Page, e
 	}
 }
 
-func serveDead(change Repair) serveFunc {
-	return func(r *route.Request, name string) (_ any, err error) {
-		id := int64(All)
-		if text := r.PathValue("id"); text != "" {
-			if id, err = ParseID(text); err != nil {
-				return nil, err
-			}
+func serveDead(with disposal) serveFunc {
+	return func(r *route.Request, name string) (any, error) {
+		sel, err := selectionOf(r)
+		if err != nil {
+			return nil, err
 		}
-		n, err := change(r.Context(), r.Store, name, id, nil)
+		n, err := changeDead(r.Context(), r.Store, name, sel, nil, with)
 		return Count{n}, err
 	}
+}
+
+func selectionOf(r *route.Request) (sel selection, err error) {
+	if sel.revision, err = r.Int("revision", 0, 1, math.MaxInt64-1); err != nil {
+		return sel, err
+	}
+	if text := r.PathValue("id"); text != "" {
+		sel.id, err = ParseID(text)
+		return sel, err
+	}
+	if r.Params.Has("revision") != r.Params.Has("count") {
+		return sel, kvstore.Invalid("count", "and revision must be given together")
+	}
+	sel.count, err = r.Int("count", 0, 0, math.MaxInt64)
+	return sel, err
 }

@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -68,6 +70,23 @@ func TestRoutes_APermanentFailureLeavesTheAttemptsUnused(t *testing.T) {
 	})
 }
 
+func TestRoutes_ListTheQueuesAfterAName(t *testing.T) {
+	withMember(t, func(t *testing.T, c client) {
+		do := c.store.Routes(c.module)
+		order := []string{"a-1", "a", "a0", "b"} // that of their keys
+		for _, name := range order {
+			do("POST /api/v1/queues/"+name, "", http.StatusCreated)
+		}
+		for i, after := range order {
+			var l Listing
+			c.check(json.Unmarshal(do("GET /api/v1/queues?after="+after, "", http.StatusOK).Body.Bytes(), &l))
+			if !slices.EqualFunc(l.Queues, order[i+1:], func(q Info, name string) bool { return q.Name == name }) {
+				t.Errorf("after %s: %+v", after, l.Queues)
+			}
+		}
+	})
+}
+
 func TestRoutes_NameTheInvalidField(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		do := c.store.Routes(c.module)
@@ -87,6 +106,10 @@ func TestRoutes_NameTheInvalidField(t *testing.T) {
 			"GET /api/v1/queues/q/jobs/x":                         "id",
 			"DELETE /api/v1/queues/q/dead/0":                      "id",
 			"GET /api/v1/queues/q/dead?after=-1":                  "after",
+			"GET /api/v1/queues?after=a/b":                        "after",
+			"DELETE /api/v1/queues/q/dead?revision=1":             "count",
+			"DELETE /api/v1/queues/q/dead?count=1":                "count",
+			"POST /api/v1/queues/q/retry/1?revision=0":            "revision",
 		} {
 			if body := do(request, "", http.StatusBadRequest).Body.String(); !strings.Contains(body, `"field":"`+field+`"`) {
 				t.Errorf("%s: %s", request, body)
