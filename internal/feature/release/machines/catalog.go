@@ -49,6 +49,7 @@ func (c catalog) machines() (all []Machine) {
 			}
 			r.Shared = hasTwin(instances, in.ID)
 			m := Machine{Report: r, ID: in.ID, Status: statusOf(in), Writer: c[root].Writer(Service, in.ID)}
+			m.root, m.drainedError = root, in.Failing
 			isMisplaced := root != services.Prefix && root != Root+r.Folder()
 			if !isMisplaced && !listed[m.identity()] {
 				all, listed[m.identity()] = append(all, m), true

@@ -41,7 +41,9 @@ type Machine struct {
 
 	Writer services.Writer `json:"-"`
 
-	caughtUp bool // Seen includes all changes of its keys
+	caughtUp     bool   // Seen includes all changes of its keys
+	root         string // of the copy that was read
+	drainedError string // the error of a drained machine, which only Explanation shows
 }
 
 // Listing is the reports at a revision, sorted by machine and target.
@@ -64,7 +66,36 @@ func (c Client) List(ctx context.Context, prefix string) (Listing, error) {
 	for i, m := range all {
 		all[i].Explanation = m.Explain()
 	}
+	c.explainDrained(ctx, reports, all)
 	return Listing{Revision: revision, Machines: all}, err
+}
+
+// explainDrained says what the status Drained would hide: that a machine has failed, or that its heartbeats have stopped.
+func (c Client) explainDrained(ctx context.Context, reports catalog, all []Machine) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	checks := 0
+	for i, m := range all {
+		if m.Status != Drained {
+			continue
+		}
+		var problems []string
+		isAlive, isKnown := false, false
+		if checks++; checks <= deadChecksMax {
+			isRenewed, err := reports[m.root].IsRenewed(ctx, c.Store, Service, m.ID, deadGrace)
+			isAlive, isKnown = isRenewed, err == nil
+		}
+		switch {
+		case !isKnown:
+			problems = append(problems, "its heartbeats were not checked")
+		case !isAlive:
+			problems = append(problems, "its heartbeats have stopped")
+		}
+		if m.Error = m.drainedError; m.Error != "" {
+			problems = append(problems, m.Explain())
+		}
+		all[i].Explanation = strings.Join(problems, "; ")
+	}
 }
 
 // alignRevisions gives current machines with the same keys the lowest of their revisions. A machine that starts
@@ -122,6 +153,8 @@ func (c *comparer) machines(ctx context.Context, reports catalog, prefix string,
 		}
 		if t.denied {
 			m.Report = r.Redacted()
+			r.Error = m.drainedError
+			m.drainedError = r.Redacted().Error
 		}
 		// If no key is newer than Seen, only deletions are possible, and they change the count. That needs no
 		// history, which may be compacted. A Seen above the store's revision is from before a restore.

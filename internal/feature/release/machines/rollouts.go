@@ -115,7 +115,7 @@ func (c Client) Roster(ctx context.Context, folder string) (*Roster, error) {
 	return r, r.apply(view.ResetTo(kvs, header.Revision))
 }
 
-// deadChecksMax limits the requests of FindDead. If more machines fail, the cause is usually their configuration.
+// deadChecksMax limits the requests of FindDead and of List. If more machines fail, the cause is usually their configuration.
 const deadChecksMax = 100
 
 // deadGrace extends the TTL for FindDead, because a poller may pause after a failure.
