@@ -43,6 +43,7 @@ func TestAccessibility(t *testing.T) {
 
 	p := open(t, cluster.Endpoints()[0], "#/overview")
 	p.call("PUT", "services/web/n1?addr=10.0.0.1:80&ttl=600&tag=v1&meta=zone=a&failing=timeout", nil)
+	p.addDeadJobs("mail", 1)
 	// axe-core looks at the page with means that its policy forbids.
 	if _, err := chromedp.Call(p.ctx, protocol.SetBypassCSP, protocol.SetBypassCSPParams{Enabled: true}); err != nil {
 		t.Fatal(err)
@@ -74,6 +75,7 @@ func TestAccessibility(t *testing.T) {
 		{"#/leases", "Attached keys"}, {"#/access", "Every client"}, {"#/backups", "Newest restorable state"},
 		{"#/releases", "/shop/"}, {"#/releases/shop/", "Choose a colour"},
 		{"#/usage", "/config/"}, {"#/locks", "/locks/x"}, {"#/services", "no passing instance"}, {"#/services/web", "zone=a"},
+		{"#/queues", "Longest wait"}, {"#/queues/mail?state=dead", "1 of 18"}, {"#/queues/mail?state=dead&job=1", "The body is empty."},
 	} {
 		check(view.address, view.text)
 	}

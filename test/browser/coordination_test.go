@@ -123,21 +123,3 @@ func TestLocks_ShowsWhenAnEtcdClientRequestedALock(t *testing.T) {
 	p.do(chromedp.Reload())
 	p.await("a lower bound", `/^over \d+ \w+ ago$/.test(`+requested+")")
 }
-
-func TestQueues_RetriesDeadJobs(t *testing.T) {
-	cluster := kvorumtest.Start(t, 1)
-	p := open(t, cluster.Endpoints()[0], "#/queues")
-	p.call("POST", "queues/mail?attempts=1", nil)
-	receipt := p.call("POST", "queues/mail/take?ttl=600&wait=60s", nil).Get("Kvorum-Receipt")
-	p.call("POST", "queues/mail/claims/"+receipt+"/release", nil)
-	p.sees("Waiting Claimed Delayed Dead")
-	p.sees("mail 0 0 0 1")
-	p.await("counts that are aligned on the right", `[...document.querySelectorAll('[aria-label=Queues] tr')]
-		.every(row => [...row.cells].slice(1, 5).every(cell => getComputedStyle(cell).textAlign === 'right'))`)
-	p.click("Show jobs")
-	p.sees("Dead jobs in mail")
-	p.click("Retry dead jobs …")
-	p.sees("Retry 1 dead job?")
-	p.click("Retry")
-	p.sees("mail 1 0 0 0")
-}

@@ -446,6 +446,18 @@ func TestImport_ReplacesListsAndMarksStaleKeys(t *testing.T) {
 	p.click("Nested")
 	p.click("Download")
 	p.await("the nested export", `window.saved === 'host: old\nservers:\n  - c\n'`)
+
+	// The dialog stays, and names each key whose type is a guess.
+	put(t, c, "/web/python", "3.10")
+	p.click("Folder")
+	p.click("Export")
+	p.click("Nested")
+	p.sees("a nested document guesses them")
+	p.click("Download")
+	p.sees(`but may have been text: "python"`)
+	p.click("Nested")
+	p.click("Download")
+	p.await("the flat export", `window.saved.includes('python: "3.10"')`)
 }
 
 func TestSave_WarnsOfInvalidSyntax(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/release/machines"
 	"github.com/kvorum/kvorum/internal/system/pause"
@@ -38,4 +40,27 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 	p.sees("good value")
 	p.click("Restore")
 	p.sees("Restored /c/")
+}
+
+func TestMachines_DoNotHideWhatIsDrained(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	r := machines.Report{Machine: "web1", Target: "/etc/shop", Prefixes: []string{"/c/"}, Error: "the check has failed"}
+	if err := new(machines.Sender).Send(t.Context(), kvstore.NewStore(c.ActiveConnection()), r); err != nil {
+		t.Fatal(err)
+	}
+	p := open(t, cluster.Endpoints()[0], "#/machines")
+	p.call("PUT", "services/kvorum-sync/"+r.ID()+"/drain", nil)
+	p.sees("1 drained.")
+	p.sees("the check has failed")
+
+	// This lease is as short as the report's own after three minutes without a heartbeat.
+	lease, err := c.Grant(t.Context(), 120)
+	if err == nil {
+		_, err = c.Put(t.Context(), "/kvorum/services/kvorum-sync.state/"+r.ID(), "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease.ID))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.sees("its heartbeats have stopped; the check has failed")
 }

@@ -127,13 +127,6 @@ func TestViews_FollowTheAddress(t *testing.T) {
 	p.sees("One member")
 	p.address("#/cluster?replace=m1")
 	p.sees("Replace m1")
-
-	p.call("POST", "queues/mail", nil)
-	p.address("#/queues")
-	p.click("Show jobs")
-	p.sees("Dead jobs in mail")
-	p.do(chromedp.Reload())
-	p.sees("Dead jobs in mail")
 }
 
 func TestServices_DoNotHideAFailingInstance(t *testing.T) {

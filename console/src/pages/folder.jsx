@@ -56,6 +56,12 @@ export function Export({ folder, keys, revision, close }) {
         />
         Nested mappings and lists, without a revision
       </label>
+      {nests && (
+        <p class="faint">
+          Keys store text without types, so a nested document guesses them: the text 3.10 becomes a number. A flat
+          export keeps every value unchanged.
+        </p>
+      )}
       {!keys && <Command command={kvorum(`export ${quote(folder)} ${quote(file)}${flags}`)} />}
       {warnings.map(warning => (
         <p class="warn-text" role="alert">
