@@ -102,6 +102,9 @@ func TestRestart_EndsWaitsAndKeepsHolders(t *testing.T) {
 	holder := s.Start("lock a --ttl 600 -- sh -c", "echo runs; exec sleep 600")
 	holder.Line("^runs$")
 	worker := s.Start("work q cat")
+	s.Want("POST queues/q", "first\n", 201, "")
+	worker.Line("^first$") // a worker that starts during the outage logs another message
+	s.Await("GET queues/q", `"claimed":0`)
 	waits := []<-chan cluster.Response{s.Later("POST locks/a?wait=1h"), s.Later("POST queues/q/take?wait=1h")}
 	s.Await("GET locks/a", `"waiting":1`)
 	server.Stop()
