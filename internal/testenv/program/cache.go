@@ -87,7 +87,8 @@ func update(source, path, name, file string) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	lock, err := os.Create(filepath.Join(dir, "lock"))
+	// Truncating the file would change its time, which invalidates the cached results of all tests that have opened it.
+	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return "", err
 	}

@@ -10,18 +10,19 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 )
 
 // statSources makes a test's cached result depend on the program's source. The go command knows only the files that
-// a running test has accessed, not those of a program that it has built.
+// a running test has accessed, not those of a program that it has built, or the scripts in testdata that it has run.
 var statSources = sync.OnceValue(func() error {
 	source, err := root()
 	if err != nil {
 		return err
 	}
-	return listSources(io.Discard, source)
+	return listSources(io.Discard, source, "bin")
 })
 
 // otherInputs matches the settings of Go that add files from outside the source directory to a build.
@@ -43,18 +44,18 @@ func digestInputs(build *exec.Cmd) (string, error) {
 	}
 	hash := sha256.New()
 	fmt.Fprintln(hash, build.Args, string(settings))
-	err = listSources(hash, build.Dir)
+	err = listSources(hash, build.Dir, "bin", "testdata")
 	return fmt.Sprintf("%x\n", hash.Sum(nil)), err
 }
 
-// listSources identifies each file of a source directory that may be part of a program.
-func listSources(w io.Writer, source string) error {
+// listSources identifies each file of a source directory that may be part of a program. It omits hidden and skipped directories.
+func listSources(w io.Writer, source string, skipped ...string) error {
 	source += string(filepath.Separator) // so that the walk enters a symbolic link
 	return filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && path != source && (entry.Name() == "bin" || entry.Name() == "testdata" || entry.Name()[0] == '.'):
+		case entry.IsDir() && path != source && (slices.Contains(skipped, entry.Name()) || entry.Name()[0] == '.'):
 			return fs.SkipDir
 		case !entry.IsDir() && !strings.HasSuffix(path, "_test.go"):
 			_, err = io.WriteString(w, identify(path))
