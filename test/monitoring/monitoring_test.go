@@ -44,11 +44,12 @@ type query struct {
 	labels      []string
 }
 
-var usedLabel = regexp.MustCompile(`\{\{ *(?:\$labels\.)?(\w+)`)
+// usedLabel matches a label in the template of an alert, or in the legend of a panel.
+var usedLabel = regexp.MustCompile(`\$labels\.(\w+)|\{\{ *(\w+) *\}\}`)
 
 func labelsIn(text string) (names []string) {
 	for _, m := range usedLabel.FindAllStringSubmatch(text, -1) {
-		names = append(names, m[1])
+		names = append(names, m[1]+m[2])
 	}
 	return names
 }
