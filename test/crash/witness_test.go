@@ -232,9 +232,7 @@ func TestWitness_HandsOver(t *testing.T) {
 	if err != nil || r.Count != keys {
 		t.Errorf("%v of %d keys, %v", r, keys, err)
 	}
-	if !away.leads(t.Context()) {
-		t.Error("the witness still leads")
-	}
+	c.await("the witness to hand over", func() bool { return away.leads(t.Context()) })
 
 	// The data of a witness are of no use for a member, and the reverse.
 	witness.Kill()
