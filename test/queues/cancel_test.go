@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -48,5 +49,23 @@ func TestCancelJob_AfterALostResponse(t *testing.T) {
 			}
 			c.User().Want("GET queues/mail", "", 200, `"waiting":0,`)
 		}
+	})
+}
+
+// Such leases would use up the producer's allowance until they expire, and it could then add no job to any queue.
+func TestCancelJob_LeavesNoLeaseBehind(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		c.EnableUsers(map[string][]string{"ann": {"readwrite --queue mail", "readwrite --queue old"}})
+		ann := c.Admin().As("ann")
+		ann.Want("POST queues/mail?delay=24h", "canceled", 201, "")
+		ann.Want("POST queues/mail?delay=48h", "canceled", 201, "")
+		ann.Want("POST queues/mail?delay=48h", "shares that lease", 201, "")
+		ann.Want("POST queues/old?delay=24h", "deleted", 201, "")
+		ann.RunAll("lease grant 3600", "queues cancel mail 1", "queues cancel mail 2", "queues delete old")
+		c.Admin().Exits(0, "found 4 leases", "lease list")
+
+		time.Sleep(2*time.Minute + time.Second)
+		c.Admin().Exits(0, "found 2 leases", "lease list")
+		ann.Want("GET queues/mail", "", 200, `"waiting":0,"claimed":0,"delayed":1,`)
 	})
 }

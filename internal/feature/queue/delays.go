@@ -50,7 +50,8 @@ type storedDelay struct {
 	overdue  time.Time
 }
 
-// superviseDelays ends the interrupted delays in each epoch of leases in which this member leads, until ctx ends.
+// superviseDelays ends the interrupted delays, and the leases of deleted ones, in each epoch of leases in which this member leads, until
+// ctx ends.
 func (m *Module) superviseDelays(ctx context.Context) {
 	for m.member != nil && ctx.Err() == nil {
 		epoch := m.member.LeaseEpoch()
@@ -59,6 +60,7 @@ func (m *Module) superviseDelays(ctx context.Context) {
 		if epoch != (LeaseEpoch{}) {
 			ending.Go(func() { m.endOwnDelays(during) })
 			ending.Go(func() { m.endNamespacedDelays(during) })
+			ending.Go(func() { m.revokeEmptyLeases(during) })
 		}
 		for pause.For(ctx, epochInterval) && m.member.LeaseEpoch() == epoch {
 		}

@@ -55,6 +55,9 @@ type Member interface {
 
 	// LeasedKeys returns the keys that are attached to the leases of queues, as a linearizable read would. It needs no client.
 	LeasedKeys(context.Context) (iter.Seq[string], error)
+
+	// EmptyLeases is like LeasedKeys, but returns the leases of producers that have no keys. It checks each just before it yields it.
+	EmptyLeases(context.Context) (iter.Seq[int64], error)
 }
 
 // LeaseEpoch changes whenever the TTLs of leases may have started again. It is zero unless the member leads a cluster that accepts writes.

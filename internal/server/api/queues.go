@@ -111,6 +111,22 @@ func (m queueMember) LeaseEpoch() queue.LeaseEpoch {
 
 func (m queueMember) IsSuperseded() bool { return m.gate.Admission.Superseded() }
 
+func (m queueMember) EmptyLeases(ctx context.Context) (iter.Seq[int64], error) {
+	ctx, cancel := m.gate.Limited(ctx)
+	defer cancel()
+	if err := m.backend.Barrier(ctx); err != nil {
+		return nil, err
+	}
+	return func(yield func(int64) bool) {
+		for l := range m.backend.View().Leases() {
+			isEmpty := keyspace.ClassOfLease(int64(l.ID)) == keyspace.ProducerLease && m.backend.View().LeaseKeyCount(l.ID) == 0
+			if isEmpty && !yield(int64(l.ID)) {
+				return
+			}
+		}
+	}, nil
+}
+
 func (m queueMember) LeasedKeys(ctx context.Context) (iter.Seq[string], error) {
 	ctx, cancel := m.gate.Limited(ctx)
 	defer cancel()
