@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
@@ -69,6 +73,12 @@ func (b *backupFlags) load(ctx context.Context, cmd *cobra.Command, s *cli.Sessi
 	if err := tryRead(ctx, s, prefix); err != nil {
 		return nil, err
 	}
+	if hasNamespace(ctx, s) {
+		return nil, &exit.Failure{
+			Code: exit.Error, Err: errors.New("--backup does not work through a proxy with --namespace, because backups have the full names of keys"),
+			Hint: "Nothing was changed. Connect to a member, and put the namespace before the prefix.",
+		}
+	}
 	progress := tty.NewProgress(cmd)
 	o.Prefix, o.Progress = prefix, progress.Set
 	saved, err := b.read(cmd.Context(), o)
@@ -88,6 +98,13 @@ func (b *backupFlags) load(ctx context.Context, cmd *cobra.Command, s *cli.Sessi
 	}
 	cmd.PrintErrf("The backup has revision %d, the state at %s.\n", saved.Revision, saved.Time.Local().Format(time.DateTime))
 	return &saved, nil
+}
+
+// hasNamespace reports whether the endpoint is a proxy with a namespace. Such a proxy shows that only by refusing the routes of the history.
+func hasNamespace(ctx context.Context, s *cli.Session) bool {
+	_, err := s.Request(ctx, apiclient.Request{Path: "revision", Query: url.Values{"at": {"1s"}}}, new(apiclient.Moment))
+	refusal, ok := errors.AsType[*apiclient.Error](err)
+	return ok && refusal.Status == http.StatusForbidden && strings.Contains(refusal.Message, "--namespace")
 }
 
 // planFromBackup plans to restore the saved keys of the folder that r reads. Backups may come from another cluster, so it
