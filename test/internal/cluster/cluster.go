@@ -44,6 +44,9 @@ type Options struct {
 	Etcd         bool // the members run etcd, which has /api/v1 only behind a proxy
 	DNS          bool // members and proxies serve DNS; see User.DNS
 	Unprivileged bool // servers and the application's commands run under two accounts other than root
+
+	LastReleaseClients bool // commands run the last release, as does each proxy until Upgrade is called
+	SecurePeers        bool // with Secure: members use TLS with each other, and require client certificates
 }
 
 // roundTrip is the distance between the members of a distant cluster.

@@ -26,21 +26,27 @@ type Member struct {
 	PeerURL string // as advertised
 	DataDir string
 
-	identity        harness.Member
-	runsLastRelease bool
-	mayBeRemoved    atomic.Bool
-	mayFail         atomic.Bool
+	identity     harness.Member
+	mayBeRemoved atomic.Bool
+	mayFail      atomic.Bool
 }
 
 // Add adds a member that has not started. Without a flag such as --join, it will bootstrap a cluster of its own.
 func (c *Cluster) Add(name string, flags ...string) *Member {
-	p := c.backend.place()
-	m := &Member{Server: c.newServer(name, p), PeerURL: "http://" + p.advertisedPeer, DataDir: filepath.Join(c.TempDir(), "data")}
-	m.identity = harness.Member{Name: name, DataDir: m.DataDir, ClientURL: m.URL, PeerURL: "http://" + p.peer, AdvertisedPeerURL: m.PeerURL}
+	p, scheme := c.backend.place(), "http://"
+	if c.Options.SecurePeers {
+		scheme = "https://"
+	}
+	m := &Member{Server: c.newServer(name, p), PeerURL: scheme + p.advertisedPeer, DataDir: filepath.Join(c.TempDir(), "data")}
+	m.identity = harness.Member{Name: name, DataDir: m.DataDir, ClientURL: m.URL, PeerURL: scheme + p.peer, AdvertisedPeerURL: m.PeerURL}
 	m.launch = func() run { return c.backend.launchMember(m) }
 	if c.CA != nil {
 		m.issueCertificate()
 		m.Flags = append(m.Flags, "--cert-file="+m.cert, "--key-file="+m.key)
+	}
+	if c.Options.SecurePeers {
+		m.Flags = append(m.Flags, "--peer-cert-file="+m.cert, "--peer-key-file="+m.key,
+			"--peer-trusted-ca-file="+c.CAFile, "--peer-client-cert-auth")
 	}
 	if c.Options.Distant && m.Host != nil {
 		m.Host.SetDistance(roundTrip / 4) // it applies at both ends, in each direction
@@ -58,14 +64,6 @@ func (m *Member) leads() bool {
 	ctx, cancel := context.WithTimeout(m.c.t.Context(), 5*time.Second)
 	defer cancel()
 	return strings.Contains(m.User().SendContext(ctx, "GET /metrics", "").Body, "\netcd_server_is_leader 1\n")
-}
-
-// Upgrade stops the member in order, and starts it again with this source.
-func (m *Member) Upgrade() {
-	m.c.t.Helper()
-	m.Stop()
-	m.runsLastRelease = false
-	m.Start()
 }
 
 // Erase kills the member, and deletes its data.

@@ -131,27 +131,35 @@ type process struct {
 	serves func(context.Context) error
 }
 
-func (b *processes) launchServer(path string, args []string) *process {
+// binary returns the program of the last release, or of this source.
+func binary(t testing.TB, lastRelease bool) string {
+	t.Helper()
+	if lastRelease {
+		return program.Build(t, program.Last().Commit)
+	}
+	return program.Current(t)
+}
+
+func (b *processes) launchServer(s *Server, path string, args []string) *process {
 	b.c.t.Helper()
 	var account uint32
 	if b.c.Options.Unprivileged {
 		account = serverAccount
 	}
-	return &process{Child: launch.Start(b.c.t, b.command(b.c.t, path, args, account))}
+	cmd := b.command(b.c.t, path, args, account)
+	cmd.Env = append(cmd.Env, s.Variables...)
+	return &process{Child: launch.Start(b.c.t, cmd)}
 }
 
 // launchMember starts each program under etcd's name, so that they take the same flags.
 func (b *processes) launchMember(m *Member) run {
 	t := b.c.t
 	t.Helper()
-	path := program.Current(t)
-	switch {
-	case b.c.Options.Etcd:
+	path := binary(t, m.runsLastRelease)
+	if b.c.Options.Etcd {
 		path = program.Etcd(t, "server")
-	case m.runsLastRelease:
-		path = program.Build(t, program.Last().Commit)
 	}
-	p := b.launchServer(path, append([]string{"etcd"}, m.Flags...))
+	p := b.launchServer(&m.Server, path, append([]string{"etcd"}, m.Flags...))
 	p.serves = func(ctx context.Context) error {
 		conn := m.User().Conn()
 		defer conn.Close()
@@ -168,7 +176,7 @@ func (b *processes) launchProxy(proxy *Proxy) run {
 	if b.c.CA != nil {
 		args = append(args, "--cacert="+b.c.CAFile, "--cert-file="+proxy.cert, "--key-file="+proxy.key)
 	}
-	p := b.launchServer(program.Current(b.c.t), append(args, proxy.Flags...))
+	p := b.launchServer(&proxy.Server, binary(b.c.t, proxy.runsLastRelease), append(args, proxy.Flags...))
 	p.serves = func(context.Context) error {
 		if !strings.Contains(p.log(), "started gRPC proxy") {
 			return errors.New("it does not listen")
@@ -205,7 +213,7 @@ func (p *process) freeze() (thaw func()) {
 // Its children inherit the user's settings, and find the program in $KV.
 func (u User) Command(line string, args ...string) *exec.Cmd {
 	u.t.Helper()
-	cmd := u.c.backend.(*processes).command(u.t, program.Current(u.t), commandLine(line, args), u.Account)
+	cmd := u.c.backend.(*processes).command(u.t, binary(u.t, u.LastRelease), commandLine(line, args), u.Account)
 	cmd.Env = append(cmd.Env, "KV="+cmd.Path, "KVORUM_ENDPOINTS="+strings.Join(u.Endpoints, ","),
 		"KVORUM_COMMAND_TIMEOUT=1m", "KVORUM_DIAL_TIMEOUT=1m")
 	if u.Name != "" {

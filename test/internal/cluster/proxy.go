@@ -12,6 +12,7 @@ func (c *Cluster) StartProxy(namespace string, flags ...string) *Proxy {
 	c.t.Helper()
 	p := &Proxy{Server: c.newServer("proxy", c.backend.place()), namespace: namespace}
 	p.Flags = append(p.Flags, flags...)
+	p.runsLastRelease = c.Options.LastReleaseClients
 	p.launch = func() run { return c.backend.launchProxy(p) }
 	if c.CA != nil {
 		p.issueCertificate()

@@ -19,7 +19,10 @@ type Server struct {
 	Flags []string     // of the next start; of two values for one flag, the later one counts
 	Host  *memnet.Host // only on virtual time
 
-	cert, key string // files; empty without TLS
+	Variables []string // of the next start, as NAME=VALUE; only for processes
+
+	cert, key       string // files; empty without TLS
+	runsLastRelease bool
 
 	c      *Cluster
 	launch func() run
@@ -81,6 +84,22 @@ func (s *Server) Restart() {
 	s.Start()
 }
 
+// Upgrade stops the server in order, and starts it again with this source.
+func (s *Server) Upgrade() {
+	s.c.t.Helper()
+	s.Stop()
+	s.runsLastRelease = false
+	s.Start()
+}
+
+// RollBack stops the server in order, and starts it again with the last release. It requires processes.
+func (s *Server) RollBack() {
+	s.c.t.Helper()
+	s.Stop()
+	s.runsLastRelease = true
+	s.Start()
+}
+
 // Freeze suspends the server, as SIGSTOP does. On virtual time, its timers continue.
 func (s *Server) Freeze() (thaw func()) { return s.run.freeze() }
 
@@ -106,7 +125,7 @@ func (s *Server) AwaitLog(words ...string) {
 
 // User returns an anonymous user who has this server as the only endpoint.
 func (s *Server) User() User {
-	return User{Endpoints: []string{s.URL}, t: s.c.t, c: s.c, server: s}
+	return User{Endpoints: []string{s.URL}, LastRelease: s.c.Options.LastReleaseClients, t: s.c.t, c: s.c, server: s}
 }
 
 // Metric returns the sum of the samples whose lines begin with a prefix, which may include labels.

@@ -31,6 +31,8 @@ type User struct {
 	Input     string      // the standard input of each command
 	Account   uint32      // the user and group ID of each command; 0: the test's own
 
+	LastRelease bool // commands run the last release; only for processes
+
 	t      testing.TB
 	c      *Cluster
 	server *Server // behind the first endpoint, if known

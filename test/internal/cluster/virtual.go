@@ -51,7 +51,9 @@ func init() {
 	signal.Stop(c)
 }
 
-func (o Options) needsProcesses() bool { return o.LastRelease > 0 || o.Etcd || o.DNS || o.Unprivileged }
+func (o Options) needsProcesses() bool {
+	return o.LastRelease > 0 || o.Etcd || o.DNS || o.Unprivileged || o.LastReleaseClients || o.SecurePeers
+}
 
 // Address returns the address of a host on virtual time. Servers have the numbers from 1, and the clients have 100. It is a
 // loopback address, so that a connection that misses the simulated network cannot leave the real host.
