@@ -54,7 +54,17 @@ var users = map[string][]string{
 
 // startGreeters returns when all examples serve the greeting Hello. lastRelease is the number of members that run the last release.
 func startGreeters(t *testing.T, languages []language, lastRelease int) *greeters {
-	c := cluster.Start(t, cluster.Options{Members: 3, LastRelease: lastRelease, Secure: true, Grants: users[cluster.Application]})
+	s := newGreeters(t, languages, cluster.Options{LastRelease: lastRelease})
+	s.release("Hello", "").Ends(0, "")
+	s.start(s.Proxy.URL)
+	s.awaitHealthy("Hello")
+	return s
+}
+
+// newGreeters starts three secure members with further options, and the proxy. It does not start the examples.
+func newGreeters(t *testing.T, languages []language, o cluster.Options) *greeters {
+	o.Members, o.Secure, o.Grants = 3, true, users[cluster.Application]
+	c := cluster.Start(t, o)
 	s := &greeters{Cluster: c, root: c.Admin(), t: t, began: time.Now(), dir: t.TempDir(), journal: newJournal(t)}
 	s.root.RunAll("role add proxy", "role grant-permission proxy "+proxyGrant, "user add proxy:"+cluster.Password, "user grant-role proxy proxy")
 	c.Proxy = c.StartProxy("", "--services-user=proxy:"+cluster.Password)
@@ -62,9 +72,6 @@ func startGreeters(t *testing.T, languages []language, lastRelease int) *greeter
 	for _, l := range languages {
 		s.all = append(s.all, &greeter{language: l, http: cluster.At(t, port.Free(t))})
 	}
-	s.release("Hello", "").Ends(0, "")
-	s.start(s.Proxy.URL)
-	s.awaitHealthy("Hello")
 	return s
 }
 

@@ -24,13 +24,17 @@ var libraries = flag.String("libraries", "../../clients", "the folder named clie
 // An installation is a directory outside the checkout with the packages, and with the programs that use them.
 type installation string
 
-// install builds the packages as a release does, and installs them without a registry.
-func install(t *testing.T) installation {
-	for _, program := range []string{"python3", "node", "npm", "java", "javac", "keytool"} {
+func need(t *testing.T, programs ...string) {
+	for _, program := range programs {
 		if _, err := exec.LookPath(program); err != nil {
 			testenv.Missing(t, "%v", err)
 		}
 	}
+}
+
+// install builds the packages as a release does, and installs them without a registry.
+func install(t *testing.T) installation {
+	need(t, "python3", "node", "npm", "java", "javac", "keytool")
 	if exec.Command("python3", "-c", "import pip").Run() != nil {
 		testenv.Missing(t, "python3 has no pip")
 	}

@@ -187,11 +187,13 @@ func (l *traffic) upgradeMembers() {
 		m.Upgrade()
 		l.awaitVoters()
 	}
-	raised := fmt.Sprintf(`"raised the format of the state","format":%d`, state.Format)
-	wait.For(l.t, "the current data format", func() bool {
-		return slices.ContainsFunc(l.Members, func(m *cluster.Member) bool { return strings.Contains(m.Log(), raised) })
-	})
+	wait.For(l.t, "the current data format", l.hasCurrentFormat)
 	l.isUpgraded.Store(true)
+}
+
+func (s *greeters) hasCurrentFormat() bool {
+	raised := fmt.Sprintf(`"raised the format of the state","format":%d`, state.Format)
+	return slices.ContainsFunc(s.Members, func(m *cluster.Member) bool { return strings.Contains(m.Log(), raised) })
 }
 
 func (s *greeters) restartMembers() {
