@@ -939,9 +939,14 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
+            Kvorum-Idempotency-Scope: {schema: {type: string}, description: 'Changes when the cluster forgets all Idempotency-Keys, as at a restore.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueCount'}}}
         "404":
           description: There is no such job.

@@ -50,3 +50,20 @@ func TestCancelJob_AfterALostResponse(t *testing.T) {
 		}
 	})
 }
+
+func TestCancelJob_HonorsAnIdempotencyKey(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		const cancel = "DELETE queues/mail/jobs/1"
+		u := c.User()
+		u.Want("POST queues/mail", "", 201, "")
+		for _, want := range []string{requestid.Executed, requestid.Repeated} {
+			r := u.With("Idempotency-Key", "first").Want(cancel, "", 200, `"jobs":1`)
+			if got := r.Header.Get("Kvorum-Idempotency"); got != want {
+				t.Errorf("the result is %q, want %q", got, want)
+			}
+		}
+		for range 2 {
+			u.With("Idempotency-Key", "second").Want(cancel, "", 404, "has no job 1")
+		}
+	})
+}

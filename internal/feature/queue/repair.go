@@ -112,7 +112,7 @@ func changeDead(ctx context.Context, s kvstore.Store, name string, sel selection
 	}
 }
 
-// Cancel deletes a job that is waiting or delayed.
+// Cancel deletes a job that is waiting or delayed. It sends one transaction, which may carry a request ID.
 func Cancel(ctx context.Context, s kvstore.Store, name string, id int64) error {
 	k := keysOf(name)
 	job, claim := k.Of(queueplan.Jobs, id), k.Of(queueplan.Claims, id)

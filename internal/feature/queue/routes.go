@@ -168,8 +168,9 @@ func (m *Module) Routes() []route.Route {
 		},
 		{
 			Pattern: "DELETE " + path + "/jobs/{id}", Name: "cancelJob", Summary: "Delete a waiting or delayed job",
-			Parameters: []route.Parameter{name, job},
-			Serve:      named(serveCancel), Needs: writes, Returns: Count{},
+			Parameters: []route.Parameter{name, job}, RequestHeaders: route.IdempotencyHeaders,
+			Serve: named(serveCancel), Needs: writes, Returns: Count{},
+			Headers:  []route.Parameter{route.IdempotencyResult, route.IdempotencyScope},
 			Statuses: map[int]string{404: "There is no such job.", 409: "The job is claimed or dead."},
 		},
 		{
@@ -406,7 +407,9 @@ func serveCancel(r *route.Request, name string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Count{1}, Cancel(r.Context(), r.Store, name, id)
+	once := r.Store
+	once.KV = r.Once()
+	return Count{1}, Cancel(r.Context(), once, name, id)
 }
 
 func servePage(read func(context.Context, kvstore.Store, string, int64) (Page, error)) serveFunc {
