@@ -2628,6 +2628,7 @@ components:
         addr: {type: string}
         failing: {type: string}
         foreign: {type: boolean}
+        heartbeats: {type: string, enum: [arrive, stopped, unchecked], description: 'Only for a drained instance, and not in a long poll.'}
         host: {type: string}
         id: {type: string}
         meta: {type: object, additionalProperties: {type: string}}

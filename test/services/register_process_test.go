@@ -49,6 +49,16 @@ func TestRegister_FollowsChecksAndDrains(t *testing.T) {
 	if text := n.Run("services web"); !strings.Contains(text, "drained") || !strings.Contains(text, addr) {
 		t.Errorf("services prints %s", text)
 	}
+	n.Want("PUT services/db/n1", "failing=disk+full", 200, "")
+	n.Run("drain db/n1")
+	n.Want("GET services/db?all", "", 200, `"failing":"disk full","heartbeats":"arrive"`)
+	if text := n.Run("services db"); !strings.Contains(text, "its check fails: disk full") {
+		t.Errorf("services prints %s", text)
+	}
+	n.Want("DELETE services/db/n1", "", 204, "")
+	if text := n.Run("services db"); !strings.Contains(text, "its heartbeats have stopped") {
+		t.Errorf("services prints %s", text)
+	}
 	n.Run(undo)
 	passes()
 

@@ -196,16 +196,17 @@ type query struct {
 type listing struct {
 	services []*Service
 	revision int64
+	catalog  *Catalog // the source of services
 	Freshness
 }
 
-func listingOf(c *Catalog, name string) (l listing) {
+func listingOf(c *Catalog, name string) listing {
 	if name == "" {
-		l.services, l.revision = c.Services()
-		return l
+		all, revision := c.Services()
+		return listing{services: all, revision: revision, catalog: c}
 	}
 	s := c.Service(name)
-	return listing{services: []*Service{s}, revision: s.Revision}
+	return listing{services: []*Service{s}, revision: s.Revision, catalog: c}
 }
 
 // list returns the listing for a query.
@@ -387,6 +388,11 @@ func (m *Module) getService(r *route.Request) (any, error) {
 		return nil, err
 	}
 	format, tags := r.Params.Get("format"), r.Params["tag"]
+	// A check of heartbeats cannot be cached, so it is too expensive for long polls, which all wake at once.
+	isJSON, service := format == "" || format == "json", l.services[0]
+	if all && isJSON && r.Params.Get("since") == "" && slices.ContainsFunc(service.Instances, isDrained) {
+		return instanceList{name, l.revision, l.Freshness, Tagged(l.catalog.CheckDrained(r.Context(), r.Store, service), tags...)}, nil
+	}
 	build := func() any { return formatService(l, format, tags, all) }
 	return m.respond(r.Context(), l, build, r.Pattern, format, tags, all)
 }

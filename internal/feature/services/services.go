@@ -68,6 +68,8 @@ type Instance struct {
 
 	Failing string `json:"failing,omitempty"` // why the check of a drained instance fails
 	Foreign bool   `json:"foreign,omitempty"` // another program has written its key
+
+	Heartbeats Heartbeats `json:"heartbeats,omitempty" enum:"arrive,stopped,unchecked" doc:"Only for a drained instance, and not in a long poll."`
 }
 
 // endpoint is the value of NAME/ID. etcd's gRPC resolver reads addr; CoreDNS reads host, port, weight and ttl.

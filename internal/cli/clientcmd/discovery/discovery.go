@@ -5,6 +5,7 @@ package discovery
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -54,7 +55,7 @@ func ServicesCommand(a *cli.App) *cobra.Command {
 						Hint: "To list all services: {{program}} services",
 					}
 				}
-				return a.Print(cmd, instances(service))
+				return a.Print(cmd, instances(catalog.CheckDrained(ctx, s.Store, service)))
 			}, cli.NoDeadline, cli.Needs(rights.Read(rights.Service(name))))
 		},
 	}, hasInstances)
@@ -98,20 +99,33 @@ func summaries(list []services.Summary) printer.Output {
 	return printer.Tabular(list, header, rows)
 }
 
-func instances(s *services.Service) printer.Output {
+func instances(all []services.Instance) printer.Output {
 	var rows [][]string
-	for _, in := range s.Instances {
+	for _, in := range all {
 		age := "-"
 		if in.Since != nil {
 			age = printer.Age(*in.Since)
 		}
-		remarks := strings.Trim(in.Reason+"; "+in.Note, "; ")
 		rows = append(rows, []string{
 			printer.Cell(in.ID), printer.Cell(in.Addr), string(in.Status), age, strconv.Itoa(in.Weight),
-			printer.Cell(strings.Join(in.Tags, ",")), printer.Cell(remarks),
+			printer.Cell(strings.Join(in.Tags, ",")), printer.Cell(remarks(in)),
 		})
 	}
-	return printer.Tabular(s.Instances, []string{"id", "address", "status", "for", "weight", "tags", "remarks"}, rows)
+	return printer.Tabular(all, []string{"id", "address", "status", "for", "weight", "tags", "remarks"}, rows)
+}
+
+func remarks(in services.Instance) string {
+	texts := []string{in.Reason}
+	switch in.Heartbeats {
+	case services.HeartbeatsStopped:
+		texts = append(texts, "its heartbeats have stopped")
+	case services.HeartbeatsUnchecked:
+		texts = append(texts, "its heartbeats were not checked")
+	}
+	if in.Failing != "" {
+		texts = append(texts, "its check fails: "+in.Failing)
+	}
+	return strings.Join(slices.DeleteFunc(append(texts, in.Note), func(text string) bool { return text == "" }), "; ")
 }
 
 // DrainCommand returns the command drain.
