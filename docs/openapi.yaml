@@ -2336,10 +2336,11 @@ components:
         prefix_base64: {type: string, format: byte, description: Replaces a prefix that is not UTF-8.}
     ProcedureRestore:
       type: object
-      required: [cluster, copy]
+      required: [folder, cluster, copy]
       properties:
         cluster: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Replaces the data of the whole cluster.}
         copy: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Starts a separate server.}
+        folder: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Restores one folder in the running cluster. The commands lack the flags that connect to it.}
     ProcedureStep:
       type: object
       required: [text]

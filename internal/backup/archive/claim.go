@@ -232,6 +232,9 @@ func (claim Claim) expired(c Content, keep Retention, now time.Time) []Backup {
 // ErrEncrypted is returned by CheckEncryption.
 var ErrEncrypted = errors.New("the backups at this destination are encrypted, and this one would not be")
 
+// Encrypts reports whether new files are encrypted.
+func (a *Archive) Encrypts() bool { return len(a.recipients) > 0 }
+
 // CheckEncryption returns ErrEncrypted if the archive has no public keys, but the newest backup or changes in its
 // content are encrypted.
 func (a *Archive) CheckEncryption(c Content) error {

@@ -29,6 +29,9 @@ func (b Backups) Location() string { return archive.Redacted(b.o.Location) }
 // Interval returns the time between two backups.
 func (b Backups) Interval() time.Duration { return b.o.Interval }
 
+// Encrypts reports whether this member encrypts its backups.
+func (b Backups) Encrypts() bool { return b.o.Archive.Encrypts() }
+
 // Last returns the status of backups as of when this member was last the leader. Error describes the last backup if it
 // failed, and otherwise the last attempt to save changes.
 func (b Backups) Last() api.LastBackup {

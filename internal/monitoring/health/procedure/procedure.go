@@ -3,6 +3,7 @@ package procedure
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/system/shell"
@@ -59,6 +60,7 @@ func StartCopy(dataDir string) Step {
 
 // Restore lists the ways to restore a backup.
 type Restore struct {
+	Folder  []Step `json:"folder" doc:"Restores one folder in the running cluster. The commands lack the flags that connect to it."`
 	Cluster []Step `json:"cluster" doc:"Replaces the data of the whole cluster."`
 	Copy    []Step `json:"copy" doc:"Starts a separate server."`
 }
@@ -70,18 +72,38 @@ type Member struct {
 	OwnCA    bool // the cluster issues its own certificates
 }
 
-// ToRestore returns how to restore a revision, or the newest state if that is 0, from a backup destination.
-func ToRestore(location string, revision int64, on Member) Restore {
-	restore := "kvorum restore " + shell.Quote(location)
+// identityFile stands for the file with the private key of encrypted backups.
+const identityFile = "KEY_FILE"
+
+// Backups is a backup destination.
+type Backups struct {
+	Location  string
+	Encrypted bool
+}
+
+// ToRestore returns how to restore a revision, or the newest state if that is 0.
+func ToRestore(from Backups, revision int64, on Member) Restore {
+	source := shell.Quote(from.Location)
+	var first []Step
+	if from.Encrypted {
+		source += " --identity " + identityFile
+		first = []Step{{Text: "The backups are encrypted. Have a private key for --backup-recipients ready, in the file " + identityFile}}
+	}
+	restore, restoreFolder := "kvorum restore "+source, "kvorum restore-prefix FOLDER/ --backup "+source
 	if revision > 0 {
 		restore += fmt.Sprint(" --revision=", revision)
+		restoreFolder += fmt.Sprint(" --at=", revision)
 	}
 	others := Rejoin(on.PeerURLs)
 	if on.OwnCA {
 		others = RejoinWithToken("")
 	}
 	return Restore{
-		Cluster: []Step{
+		Folder: slices.Concat(first, []Step{{
+			"Run this with the name of the folder, on a machine that can read the backups. It shows the changes, and asks before it writes",
+			restoreFolder,
+		}}),
+		Cluster: slices.Concat(first, []Step{
 			{Text: "Stop all members"},
 			{
 				"On the machine of " + on.Name + ", restore the data. Add the --name or --data-dir of the server if it has one. " +
@@ -89,12 +111,12 @@ func ToRestore(location string, revision int64, on Member) Restore {
 				restore,
 			},
 			StartRestored(""), others,
-		},
-		Copy: []Step{
+		}),
+		Copy: slices.Concat(first, []Step{
 			{"Restore into a new directory", restore + " --data-dir copy --bump-revision=0"},
 			StartCopy("copy"),
 			{"Read from it, with the newest saved users and passwords", "kvorum --endpoints " + CopyURL + " get --prefix /"},
 			{Text: "Stop that server, and delete its directory, which holds the whole store unencrypted"},
-		},
+		}),
 	}
 }

@@ -19,6 +19,9 @@ type Backups interface {
 	Location() string
 	Interval() time.Duration
 
+	// Encrypts reports whether this member encrypts its backups.
+	Encrypts() bool
+
 	// Last returns what a member knows of the last backup since it became leader. It does not block.
 	Last() LastBackup
 
@@ -92,7 +95,7 @@ func (bs backupStore) verifyBackup(r *request) (*apiclient.Backup, error) {
 	return backupOf(b), err
 }
 
-// restoreSteps returns how to restore the cluster on the machine of this member, or a copy anywhere.
+// restoreSteps returns how to restore the cluster on the machine of this member, or a folder or a copy anywhere.
 func (bs backupStore) restoreSteps(r *request) (*procedure.Restore, error) {
 	if bs.options.Backups == nil {
 		return nil, errNoBackups
@@ -102,7 +105,8 @@ func (bs backupStore) restoreSteps(r *request) (*procedure.Restore, error) {
 		return nil, err
 	}
 	own, _ := bs.backend.View().Member(bs.backend.Status().Member)
-	steps := procedure.ToRestore(bs.options.Backups.Location(), revision, procedure.Member{
+	from := procedure.Backups{Location: bs.options.Backups.Location(), Encrypted: bs.options.Backups.Encrypts()}
+	steps := procedure.ToRestore(from, revision, procedure.Member{
 		Name: own.Name, PeerURLs: own.PeerURLs, OwnCA: bs.options.Machine().OwnCA,
 	})
 	return &steps, nil
