@@ -5,9 +5,9 @@ import { explain } from './server.js';
 /**
  * A dialog that asks, writes and reports. write(fields) makes the change and returns the message for the page;
  * if it fails, the dialog stays and says why. remove adds a button "Delete", which opens another dialog, and note
- * stands beside the buttons. A dialog that stays is not closed after it has written.
+ * stands beside the buttons. A dialog that stays is not closed after it has written. dismiss renames "Cancel".
  */
-export function Ask({ title, action, danger, disabled, write, remove, note, stays, close, wide, children }) {
+export function Ask({ title, action, dismiss, danger, disabled, write, remove, note, stays, close, wide, children }) {
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
   const submit = async e => {
@@ -41,7 +41,7 @@ export function Ask({ title, action, danger, disabled, write, remove, note, stay
             </>
           )}
           <button type="button" onClick={close} autofocus={danger}>
-            Cancel
+            {dismiss ?? 'Cancel'}
           </button>
           <button class={danger ? 'danger first' : 'first'} disabled={disabled || busy}>
             {action}

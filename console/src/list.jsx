@@ -138,7 +138,7 @@ export function List({ total, row, active = -1, label, onKeyDown, id }) {
     state.last = full > TALL ? Math.round((to / (full - view)) * (tall - view)) : to;
     box.current.scrollTop = state.last;
     render();
-  }, [active, view > 0]);
+  }, [active, view > 0, active < total]); // the position may be known before the length
 
   const first = Math.max(0, Math.floor(state.position / height) - 4);
   const rows = Math.max(0, Math.min(total - first, Math.ceil(view / height) + 9));

@@ -200,10 +200,12 @@ function Find({ from, close }) {
   const [text, setText] = useState(from);
   const [found, setFound] = useState([]);
   const [selected, setSelected] = useState(0);
+  const [note, setNote] = useState(''); // why the list of keys is empty or incomplete
   const path = text.includes('/');
   useEffect(() => {
     let current = true;
     setSelected(0);
+    setNote('');
     const named = [...pages.map(p => ({ ...p, hint: `g ${p.letter}`, to: addressOf(p) })), ...actions];
     const matches = ({ name, group = '' }) => `${name} ${group}`.toLowerCase().includes(text.toLowerCase());
     const first = path ? [] : named.filter(matches);
@@ -212,8 +214,14 @@ function Find({ from, close }) {
     setFound(path ? [] : [...first, ...last]);
     const completed = path || !text ? complete(text) : Promise.all([complete(`/${text}`), complete(text)]);
     completed.then(
-      keys => current && setFound([...first, ...(path || text ? keys.flat() : []), ...last]),
-      () => {},
+      levels => {
+        if (!current) return;
+        const keys = text ? levels.flat() : [];
+        setFound([...first, ...keys.slice(0, COMPLETIONS), ...last]);
+        if (keys.length > COMPLETIONS) setNote('There are more keys. Type more of the name.');
+        else if (!first.length && !keys.length && !last.length) setNote('The folder is empty.');
+      },
+      error => current && setNote(`The keys could not be listed: ${error.message}`),
     );
     return () => {
       current = false;
@@ -272,7 +280,9 @@ function Find({ from, close }) {
             </li>
           ))}
         </ul>
-        {!found.length && <p class="none">The folder is empty.</p>}
+        <p class="none" role="status">
+          {note}
+        </p>
         <footer>
           <span>
             <kbd>Tab</kbd> completes
@@ -287,12 +297,13 @@ function Find({ from, close }) {
   );
 }
 
-/** Up to nine keys and folders that begin with a text, in the folder of its last slash. */
+const COMPLETIONS = 8;
+
+/** Keys and folders that begin with a text, in the folder of its last slash. Any beyond COMPLETIONS are not shown. */
 async function complete(text) {
   const folder = text.slice(0, text.lastIndexOf('/') + 1);
-  return (await listFrom(folder, text, 10))
+  return (await listFrom(folder, text, COMPLETIONS + 2))
     .filter(e => e.key !== folder)
-    .slice(0, 9)
     .map(e => ({
       name: e.key,
       path: true,

@@ -34,11 +34,19 @@ func TestBackups_AreEncryptedInABucket(t *testing.T) {
 		p.click(button)
 		for _, way := range []string{"The whole cluster", "A copy to inspect"} {
 			p.await(way, "(e => !!e && (e.click(), true))([...document.querySelectorAll('dialog b')].find(e => e.innerText === "+quote(way)+"))")
-			p.await("the command", "/kvorum restore '?s3:/.test(document.querySelector('dialog').innerText)")
-			p.sees("--identity")
+			p.await("the command", `/kvorum restore '?s3:\S+ --identity KEY_FILE/.test(document.querySelector('dialog').innerText)`)
 		}
 		p.click("Close")
 	}
+
+	// After a compaction, a folder comes from the backup.
+	p.click("Restore …")
+	p.sees("Open the store as it was")
+	if _, err := cluster.Client().Compact(t.Context(), put(t, cluster.Client(), "/config/colour", "red")); err != nil {
+		t.Fatal(err)
+	}
+	p.await("the command", `/restore-prefix FOLDER\/ --backup \S+ --identity KEY_FILE --at=\d+ --endpoints=/.test(document.body.innerText)`)
+	p.click("Close")
 
 	// From now on, the bucket changes the last byte of each encrypted file that it returns.
 	bucket.Filter(func(w http.ResponseWriter, r *http.Request) bool {

@@ -98,6 +98,9 @@ func TestQueues_ListJobsByStateInPages(t *testing.T) {
 		p.click("First page")
 		p.listsJobs(100, state.first)
 	}
+	p.do(chromedp.EmulateViewport(390, 844))
+	p.await("counts that fit on a phone", `innerWidth === 390 &&
+		[...document.querySelectorAll('html, .switch, .switch button')].every(e => e.scrollWidth <= e.clientWidth)`)
 	p.address("#/queues/post")
 	p.sees("There is no queue with this name.")
 }
@@ -148,7 +151,7 @@ func TestQueues_CancelAJobUnlessItWasClaimed(t *testing.T) {
 	p.click("Delete the job")
 	p.sees("because a worker has taken it")
 	p.expectJobs("mail", [4]int64{1, 1, 1, 0})
-	p.click("Cancel")
+	p.click("Keep the job")
 
 	p.click("Cancel …")
 	p.click("Delete the job")

@@ -39,8 +39,20 @@ func TestLargeFolder_IsCompletedAndScrollsOnAPhone(t *testing.T) {
 	p := open(t, cluster.Endpoints()[0], "#/overview")
 	p.click("Find a key")
 	p.fill("A path", "/big/119")
-	p.click("/big/1198")
+	p.sees("There are more keys.")
+	p.click("/big/1197")
 	p.seesNo("Type a path")
+
+	// The list scrolls to the key, also if its position arrives before the first page.
+	p.address("#/overview")
+	p.sees("Space")
+	eval[any](p, `{
+		const fetch = window.fetch;
+		const pause = () => new Promise(resolve => setTimeout(resolve, 500));
+		window.fetch = async (url, options) => (/ls\?.*limit=200/.test(url) && await pause(), fetch(url, options));
+	}; void 0`)
+	p.address("#/keys/big/1197")
+	p.await("the selected row", "document.querySelector('.column:last-child [aria-selected=true]').innerText === '1197'")
 
 	p.do(chromedp.EmulateViewport(390, 844))
 	p.address("#/keys/big/")
@@ -141,4 +153,7 @@ func TestServices_DoNotHideAFailingInstance(t *testing.T) {
 	p.call("PUT", "services/web/n2/drain", nil)
 	p.click("Show why")
 	p.sees("its check fails: timeout")
+	p.seesNo("its heartbeats")
+	p.call("PUT", "services/web/n2?addr=10.0.0.2:80&ttl=2", nil)
+	p.sees("its heartbeats have stopped")
 }

@@ -96,11 +96,7 @@ export function Backups({ cluster }) {
   return (
     <>
       <Title name={heading} text={<Schedule backup={backup} />}>
-        <button
-          type="button"
-          disabled={!backup.restorable && !mayExist}
-          onClick={() => setRestoring({ time: backup.restorable, encrypted: list[0]?.encrypted })}
-        >
+        <button type="button" disabled={!backup.restorable && !mayExist} onClick={() => setRestoring({})}>
           Restore the newest state …
         </button>
         <Download />
@@ -135,7 +131,7 @@ export function Backups({ cluster }) {
             </thead>
             <tbody>
               {list.map(b => {
-                const state = checked[b.id] ?? b;
+                const state = (b.verified && checked[b.id]) || b; // damage may be found after this page's check
                 return (
                   <tr key={b.id}>
                     <td>{dateAndClock(b.time)}</td>
@@ -203,7 +199,7 @@ const ways = [
  */
 function Restore({ backup: b, cluster, close }) {
   const [way, setWay] = useState(b.revision ? 'folder' : 'all');
-  const kept = b.revision > cluster.compacted;
+  const kept = b.revision >= cluster.compacted;
   const { value, error } = useResult(() => api('backups/steps', b.revision ? { revision: b.revision } : {}), []);
   /** @param {{ text: string, command?: string }[]} [all] */
   const listed = all => (all ?? []).map(({ text, command }) => [text + (command ? ':' : '.'), command]);
@@ -218,12 +214,7 @@ function Restore({ backup: b, cluster, close }) {
             </a>,
           ],
         ]
-      : [
-          [
-            'The history of the cluster no longer covers this time. ' +
-              'Restore a copy, as described under “A copy to inspect”, and copy the keys from there.',
-          ],
-        ],
+      : listed(value?.folder).map(([text, command]) => [text, command && kvorum(command.replace(/^kvorum /, ''))]),
     all: listed(value?.cluster),
     copy: listed(value?.copy),
   }[way];
@@ -240,12 +231,7 @@ function Restore({ backup: b, cluster, close }) {
           ))}
       </div>
       {error && <Failure error={error} />}
-      {b.encrypted && way !== 'folder' && (
-        <p class="notice warn">
-          The backup is encrypted. Add <code>--identity FILE</code> to <code>kvorum restore</code>, where the file has a
-          private key for <code>--backup-recipients</code>.
-        </p>
-      )}
+      {way === 'folder' && !kept && <p>The history of the cluster no longer covers this time.</p>}
       <ol class="steps">
         {steps.map(([text, line, more]) => (
           <li>

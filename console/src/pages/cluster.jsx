@@ -1,4 +1,5 @@
 import { Ask } from '../ask.jsx';
+import { useCurrent } from '../current.js';
 import { Findings } from '../findings.jsx';
 import { bytes, inWords, kvorum, milliseconds, number } from '../format.js';
 import { useMore } from '../more.jsx';
@@ -21,8 +22,10 @@ import {
 } from '../parts.jsx';
 import { useLayoutEffect, useState } from '../preact.js';
 import { replace } from '../route.js';
-import { events, mayManage, now, poll, useResult, v3 } from '../server.js';
+import { events, mayManage, now, poll, v3 } from '../server.js';
 import { hostOf } from './overview.jsx';
+
+const EVENTS_MS = 3000;
 
 const survives = spare =>
   spare < 1
@@ -43,7 +46,8 @@ export function Cluster({ route, cluster }) {
     setDialog(null);
     if (location.hash.includes('?')) replace('cluster');
   };
-  const happened = useResult(events, [cluster.leader, cluster.members.length, cluster.answering]).value ?? [];
+  // The leader records an event some time after the change.
+  const happened = useCurrent(events, [], EVENTS_MS).value ?? [];
   const [shownEvents, moreEvents] = useMore(happened, 30);
   const { voters, needed, tolerance } = cluster;
   const manages = mayManage();

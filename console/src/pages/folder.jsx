@@ -64,7 +64,7 @@ export function Export({ folder, keys, revision, close }) {
         </p>
       )}
       {!keys && <Command command={kvorum(`export ${quote(folder)} ${quote(file)}${flags}`)} />}
-      {warnings.map(warning => (
+      {(nests ? warnings : []).map(warning => (
         <p class="warn-text" role="alert">
           Warning: <Text text={warning} />.
         </p>

@@ -48,7 +48,8 @@ export const Reason = ({ job }) =>
 const Summary = ({ job }) => (
   <>
     <p>
-      It was added <Ago time={job.enqueued} />, and has {bytes(job.size)}.
+      The job was added <Ago time={job.enqueued} />, and its body has {bytes(job.size)}.
+      {job.error && ' Its last failure:'}
     </p>
     <Reason job={job} />
   </>
@@ -85,7 +86,14 @@ export function CancelJob({ name, job, close, reload }) {
     return `Canceled job ${job.id}.`;
   };
   return (
-    <Ask title={`Cancel job ${job.id} of ${name}?`} action="Delete the job" danger write={write} close={close}>
+    <Ask
+      title={`Cancel job ${job.id} of ${name}?`}
+      action="Delete the job"
+      dismiss="Keep the job"
+      danger
+      write={write}
+      close={close}
+    >
       <p>The job is deleted with its body, unless a worker has claimed it meanwhile.</p>
       <Summary job={job} />
       <Command command={kvorum(`queues cancel ${name} ${job.id}`)} />

@@ -1,7 +1,7 @@
 // The page of one queue, which lists its jobs in one state.
 
 import { useCurrent } from '../current.js';
-import { bytes, dateAndClock, number } from '../format.js';
+import { bytes, count, dateAndClock, number } from '../format.js';
 import { Ago, Failure, Loading, Switch, Text } from '../parts.jsx';
 import { useState } from '../preact.js';
 import { go, link, setParameters } from '../route.js';
@@ -48,7 +48,11 @@ export function Jobs({ name, query }) {
     <>
       <Title
         name={name}
-        text={queue.total ? `Jobs that were ever added: ${number(queue.total)}.` : 'There is no queue with this name.'}
+        text={
+          queue.total
+            ? `${count(queue.total, 'job was', 'jobs were')} added in total.`
+            : 'There is no queue with this name.'
+        }
       >
         <a class="button" href={link('queues')}>
           All queues

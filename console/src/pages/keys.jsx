@@ -74,7 +74,10 @@ export function Keys({ route, cluster }) {
       <>
         <h1 class="unseen">Keys</h1>
         <Empty title={`Revision ${number(revision)} is no longer kept`}>
-          <p>The history begins at revision {number(cluster.compacted)}. Earlier states are only in backups.</p>
+          <p>
+            The history begins at revision {number(cluster.compacted)}. Earlier states are only in{' '}
+            <a href="#/backups">backups</a>.
+          </p>
           <a class="button" href={link(page, key)}>
             Back to now
           </a>

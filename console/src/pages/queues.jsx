@@ -89,7 +89,7 @@ function Row({ queue }) {
           {number(queue[id])}
         </td>
       ))}
-      <td class="n" data-label="Longest wait">
+      <td class={queue.oldest ? 'n' : 'n less'} data-label="Longest wait">
         {queue.oldest ? <Since time={queue.oldest} /> : '–'}
       </td>
     </tr>

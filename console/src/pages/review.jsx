@@ -174,7 +174,12 @@ export function Row({ change, single }) {
               <b class="bad-text">is deleted</b>
             ) : before === null ? (
               <>
-                <b class="good-text">new</b> <Text text={preview(value).slice(0, 80)} />
+                <b class="good-text">new</b>{' '}
+                {value === '' ? (
+                  <span class="faint">with an empty value</span>
+                ) : (
+                  <Text text={preview(value).slice(0, 80)} />
+                )}
               </>
             ) : changes ? (
               <Changes changes={changes} />

@@ -21,6 +21,7 @@ import { Title, Unavailable } from '../title.jsx';
  * @property {Record<string, string>} meta
  * @property {string} [reason]
  * @property {string} [failing]
+ * @property {keyof typeof heartbeats} [heartbeats]
  * @property {string} [note]
  * @property {boolean} [foreign]
  */
@@ -29,6 +30,7 @@ import { Title, Unavailable } from '../title.jsx';
 /** The levels of the statuses, in the order of the rows: what needs attention comes first. */
 const levels = { failing: 'bad', silent: 'warn', drained: 'soon', passing: 'good', standby: 'good' };
 const statuses = /** @type {Status[]} */ (Object.keys(levels));
+const heartbeats = { arrive: '', stopped: 'its heartbeats have stopped', unchecked: 'its heartbeats were not checked' };
 const ROWS_MAX = 200;
 const TAGS_SHOWN = 12;
 
@@ -290,12 +292,8 @@ function Service({ name, tag }) {
 
 /** @param {{ key?: string, instance: Instance, filter: Filter, allowed: boolean, toggle: () => void }} props */
 function InstanceRow({ instance: i, filter, allowed, toggle }) {
-  const details = [
-    i.reason,
-    i.failing && `its check fails: ${i.failing}`,
-    i.note,
-    i.foreign && 'registered by another program',
-  ].filter(Boolean);
+  const details = [i.reason, i.note, i.foreign && 'registered by another program'].filter(Boolean);
+  const problems = [i.heartbeats && heartbeats[i.heartbeats], i.failing && `its check fails: ${i.failing}`];
   return (
     <tr>
       <td class="mono">
@@ -309,7 +307,14 @@ function InstanceRow({ instance: i, filter, allowed, toggle }) {
       <td class="n" data-label="Weight">
         {number(i.weight)}
       </td>
-      <td class="wide">{details.length > 0 && <Text text={details.join(' · ')} />}</td>
+      <td class="wide details">
+        {details.length > 0 && <Text text={details.join(' · ')} />}
+        {problems.filter(Boolean).map(problem => (
+          <div class="warn-text">
+            <Text text={problem} />
+          </div>
+        ))}
+      </td>
       <td class="wide">
         <Tags tags={i.tags} filter={filter} />
       </td>
