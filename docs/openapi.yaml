@@ -939,9 +939,14 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
         - {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
+            Kvorum-Idempotency-Scope: {schema: {type: string}, description: 'Changes when the cluster forgets all Idempotency-Keys, as at a restore.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueCount'}}}
         "404":
           description: There is no such job.
@@ -2331,10 +2336,11 @@ components:
         prefix_base64: {type: string, format: byte, description: Replaces a prefix that is not UTF-8.}
     ProcedureRestore:
       type: object
-      required: [cluster, copy]
+      required: [folder, cluster, copy]
       properties:
         cluster: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Replaces the data of the whole cluster.}
         copy: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Starts a separate server.}
+        folder: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Restores one folder in the running cluster. The commands lack the flags that connect to it.}
     ProcedureStep:
       type: object
       required: [text]
@@ -2623,6 +2629,7 @@ components:
         addr: {type: string}
         failing: {type: string}
         foreign: {type: boolean}
+        heartbeats: {type: string, enum: [arrive, stopped, unchecked], description: 'Only for a drained instance, and not in a long poll.'}
         host: {type: string}
         id: {type: string}
         meta: {type: object, additionalProperties: {type: string}}

@@ -69,3 +69,20 @@ func TestCancelJob_LeavesNoLeaseBehind(t *testing.T) {
 		ann.Want("GET queues/mail", "", 200, `"waiting":0,"claimed":0,"delayed":1,`)
 	})
 }
+
+func TestCancelJob_HonorsAnIdempotencyKey(t *testing.T) {
+	cluster.Virtual(t, cluster.Options{}, func(t *testing.T, c *cluster.Cluster) {
+		const cancel = "DELETE queues/mail/jobs/1"
+		u := c.User()
+		u.Want("POST queues/mail", "", 201, "")
+		for _, want := range []string{requestid.Executed, requestid.Repeated} {
+			r := u.With("Idempotency-Key", "first").Want(cancel, "", 200, `"jobs":1`)
+			if got := r.Header.Get("Kvorum-Idempotency"); got != want {
+				t.Errorf("the result is %q, want %q", got, want)
+			}
+		}
+		for range 2 {
+			u.With("Idempotency-Key", "second").Want(cancel, "", 404, "has no job 1")
+		}
+	})
+}
