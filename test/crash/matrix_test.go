@@ -238,7 +238,7 @@ func (s *scene) run() {
 		s.operate("", nil, nil) // nothing is left, so they bootstrap a new cluster
 	default: // only the witness is left
 		s.await("advice to recover", func() bool { return strings.Contains(s.supervise(s.affected), "kvorum recover") })
-		if s.flags == "auto" { // the witness is not in --join, so no member there has data
+		if s.cell.flags == "auto" { // the witness is not in --join, so no member there has data
 			s.await("a new cluster", func() bool { return keysAt(s.members[0]) != nil })
 		} else if keys := keysAt(s.members[0]); keys != nil {
 			s.t.Errorf("an empty member serves %v", keys)
