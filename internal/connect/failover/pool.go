@@ -135,7 +135,6 @@ type call struct {
 	abandon    context.CancelCauseFunc // nil if it must not be abandoned
 	pin        pin
 	background bool // see Background
-	queues     bool // it waits for an admission slot
 	renews     bool // it renews leases
 
 	// Protected by Pool.mu.

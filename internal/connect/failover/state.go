@@ -110,6 +110,7 @@ type expectation int
 
 const (
 	anEvent expectation = iota // a watch, or an HTTP request, which may be a long poll
+	aSlot                      // an admission slot, or the report that the call is waiting for one
 	aRead                      // a read or a renewal
 	aCommit                    // a write
 )
@@ -127,6 +128,8 @@ func (e *evidence) callLimit(awaits expectation, t timing, now time.Time) (_ tim
 	switch {
 	case awaits == anEvent:
 		return eventBase + roundTrips*e.roundTrip, loses
+	case awaits == aSlot:
+		return eventBase + roundTrips*e.roundTrip, loses || holds
 	case awaits == aRead:
 		return limit, loses || holds
 	case e.isProxy && !loses:

@@ -35,13 +35,14 @@ func (p *Pool) newStream(
 		ctx = metadata.AppendToOutgoingContext(ctx, extension.HandBackHeader, "false")
 	}
 	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries(method)}
-	s.queues = method == heartbeatpb.Turns_Take_FullMethodName
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
 	}
 	first := attemptSpec{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil}
 	if s.rule == renews || s.rule == restartsList {
 		first.awaits = aRead
+	} else if method == heartbeatpb.Turns_Take_FullMethodName {
+		first.awaits = aSlot
 	}
 	if err := s.begin(first); err != nil {
 		return nil, err
@@ -54,7 +55,6 @@ type stream struct {
 	pool   *Pool
 	caller context.Context
 	rule   rule
-	queues bool // see call
 	open   func(_ context.Context, finish func(error)) (grpc.ClientStream, error)
 
 	// The current attempt. Only a stream with one request has several, and its caller has sent that before it receives.
@@ -91,7 +91,7 @@ func (s *stream) moves(failed *attemptSpec, at *Endpoint, cause error) bool {
 func (s *stream) attempt(next attemptSpec) error {
 	s.pool.awaitMember(s.caller)
 	c := s.pool.newCall(s.caller, next, s.rule != stays)
-	c.hedged, c.queues, c.renews = len(next.tried), s.queues, s.rule == renews
+	c.hedged, c.renews = len(next.tried), s.rule == renews
 	if c.renews {
 		s.pool.mu.Lock()
 		c.hedged = s.pool.mu.renewalsHedged

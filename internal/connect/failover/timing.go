@@ -70,7 +70,7 @@ func timingOf(s situation) timing {
 // slackOf returns the part of the slack that applies to a call.
 func (t timing) slackOf(c *call) time.Duration {
 	switch {
-	case c.background && c.queues:
+	case c.background && c.awaits == aSlot:
 		return 4 * t.slack // no lease depends on it, and the probes of thousands that wait would overload the member
 	case c.background && c.renews:
 		return t.slack / 3 // it replaces a missed heartbeat, so only a third of the TTL is left
