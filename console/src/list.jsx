@@ -2,6 +2,7 @@
 // loaded when they come near.
 
 import { useEffect, useLayoutEffect, useReducer, useRef, useState } from './preact.js';
+import { repeatAfterLogin } from './server.js';
 
 const PAGE = 200;
 const PAGES_MAX = 20; // rows of a page, and pages that are kept
@@ -53,6 +54,10 @@ export function usePages(load, dependencies) {
               error => {
                 now.error = error;
                 now.pages.set(page, now.stale.get(page) ?? []);
+                repeatAfterLogin(error, () => {
+                  now.pages.delete(page);
+                  render();
+                });
               },
             )
             .finally(() => {

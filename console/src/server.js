@@ -186,6 +186,13 @@ function endSession() {
   setShared({ session: { ...shared.session, auth: true, user: '', over: over || !!user, last: user || last } });
 }
 
+const interrupted = new Set();
+
+/** If a load has failed for lack of a session, calls again after the next login. */
+export function repeatAfterLogin(error, again) {
+  if (isSignedOut(error)) interrupted.add(again);
+}
+
 /** If a role cannot be read, the session gets no revision, so that the next poll tries again. */
 async function loadSession(session) {
   const before = shared.session;
@@ -198,6 +205,10 @@ async function loadSession(session) {
     session: { ...session, auth_revision: isComplete ? session.auth_revision : -1 },
     rights: keepsRights ? shared.rights : loaded.flatMap(({ value }) => value ?? []),
   });
+  if (session.auth && !session.user) return;
+  const loads = [...interrupted];
+  interrupted.clear();
+  loads.forEach(again => again());
 }
 
 let reloading = null;
@@ -234,7 +245,10 @@ export async function signIn(name, password) {
 
 /** Ends the session. The page starts anew, so that nothing of this user is left in it. */
 export async function signOut() {
+  const { user } = shared.session;
   await api('session', {}, { method: 'DELETE' });
+  if (user && (await api('session')).user === user)
+    throw new Error(`Your client certificate signs you in as ${user}. To sign out, remove it from the browser.`);
   sessionStorage.clear();
   location.reload();
 }
@@ -300,6 +314,7 @@ export function useResult(load, dependencies) {
       } catch (error) {
         if (!(error instanceof RequestError)) console.error(error);
         if (job.mounted) setResult(old => ({ value: old.value, error }));
+        repeatAfterLogin(error, (job.repeat ??= () => job.mounted && run()));
       }
     } while (job.again && job.mounted);
     job.running = false;

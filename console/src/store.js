@@ -208,7 +208,7 @@ export function watch(prefix, from, onEvents, onState) {
       try {
         await stream(prefix, next, connection.signal, result => {
           if (result.compact_revision) next = Number(result.compact_revision);
-          if (result.canceled && !result.compact_revision) throw new RequestError(result.cancel_reason, 7);
+          if (result.canceled && !result.compact_revision) throw cancellation(result.cancel_reason);
           if (result.header?.revision) next = Math.max(next, Number(result.header.revision) + 1);
           onState(null);
           if (result.events) onEvents(result.events.map(event));
@@ -223,6 +223,9 @@ export function watch(prefix, from, onEvents, onState) {
   })();
   return () => stop.abort();
 }
+
+/** A watch that lacks a permission ends. One that lacks only a session is repeated. */
+const cancellation = reason => new RequestError(reason, /auth token|user name is empty/.test(reason) ? 16 : 7);
 
 const stream = (prefix, from, signal, receive) => {
   const request = { ...rangeOf(prefix), start_revision: String(from), prev_kv: true };

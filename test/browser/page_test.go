@@ -85,9 +85,7 @@ func open(t *testing.T, member, address string) *page {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		for _, problem := range p.problems {
+		for _, problem := range p.takeProblems() {
 			t.Error("the browser reports: " + problem)
 		}
 	})
@@ -120,6 +118,15 @@ func (p *page) listen(event any) {
 		p.problems = append(p.problems, problem)
 		p.mu.Unlock()
 	}
+}
+
+// takeProblems returns the problems since its last call.
+func (p *page) takeProblems() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	problems := p.problems
+	p.problems = nil
+	return problems
 }
 
 func (p *page) do(action chromedp.Action[chromedp.Void]) {

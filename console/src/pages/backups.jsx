@@ -99,7 +99,7 @@ export function Backups({ cluster }) {
         <button
           type="button"
           disabled={!backup.restorable && !mayExist}
-          onClick={() => setRestoring({ time: backup.restorable })}
+          onClick={() => setRestoring({ time: backup.restorable, encrypted: list[0]?.encrypted })}
         >
           Restore the newest state …
         </button>
@@ -240,6 +240,12 @@ function Restore({ backup: b, cluster, close }) {
           ))}
       </div>
       {error && <Failure error={error} />}
+      {b.encrypted && way !== 'folder' && (
+        <p class="notice warn">
+          The backup is encrypted. Add <code>--identity FILE</code> to <code>kvorum restore</code>, where the file has a
+          private key for <code>--backup-recipients</code>.
+        </p>
+      )}
       <ol class="steps">
         {steps.map(([text, line, more]) => (
           <li>

@@ -7,6 +7,7 @@ import { Command, Dialog, download, Switch, Text } from '../parts.jsx';
 import { exportFolder, loadPlan } from '../plan.js';
 import { useState } from '../preact.js';
 import { go, isFolder } from '../route.js';
+import { mayWrite, mayWriteBelow } from '../server.js';
 import { listDeep } from '../store.js';
 import { Progress, useTask } from '../task.jsx';
 import { Review } from './review.jsx';
@@ -173,6 +174,11 @@ export function Transfer({ path, keys, move: moving, close }) {
   const [ready, setReady] = useState(false);
   const folder = !!keys || isFolder(path);
   const verb = move ? 'Move' : 'Copy';
+  const denial = () => {
+    if (move && !(keys ?? [path]).every(mayWrite)) return 'You may copy this, but not move it.';
+    const targets = keys?.map(key => target + key.slice(path.length)) ?? [target];
+    return targets.every(folder && !keys ? mayWriteBelow : mayWrite) ? '' : 'You may not write there.';
+  };
   const problem =
     target === path
       ? 'Type another name.'
@@ -182,7 +188,7 @@ export function Transfer({ path, keys, move: moving, close }) {
           ? 'Type a name after the slash.'
           : folder && !keys && (target.startsWith(path) || path.startsWith(target))
             ? 'One folder contains the other.'
-            : '';
+            : denial();
   const selected = folder ? (keys ?? undefined) : [path];
   const request = { operation: move ? 'move' : 'copy', prefix: path, keys: selected, to: target };
   const what = keys ? count(keys.length, 'key') : path || 'all keys';
