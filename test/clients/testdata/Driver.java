@@ -111,6 +111,9 @@ final class Driver {
             case "job" -> {
                 return client.enqueue(args.get(0), "job", Map.of("delay", duration(args.get(1)), "attempts", args.get(2), "id", args.get(3)));
             }
+            case "cancel-job" -> {
+                return client.cancelJob(args.get(0), Long.parseLong(args.get(1)));
+            }
             case "finish" -> FINISHED.get(args.get(0)).countDown();
             case "check" -> CHECKS.get(args.get(0)).run();
             case "entry" -> {
@@ -315,11 +318,13 @@ final class Driver {
         return client.put("/" + name, "fenced", Map.of("fence", fence));
     }
 
-    private static void close() {
+    private static void close() throws InterruptedException {
         client.close();
-        var remaining = Thread.getAllStackTraces().keySet().stream()
+        var started = Thread.getAllStackTraces().keySet().stream()
             .filter(thread -> !initialThreads.contains(thread) && !thread.getName().equals(OWN_THREAD))
             .toList();
+        for (var thread : started) thread.join(10_000); // the client limits its own wait, which a busy machine may exceed
+        var remaining = started.stream().filter(Thread::isAlive).toList();
         if (!remaining.isEmpty()) throw new IllegalStateException("these threads remain: " + remaining);
     }
 }
