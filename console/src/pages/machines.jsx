@@ -4,7 +4,7 @@ import { useMore } from '../more.jsx';
 import { Command, Failure, Level, Text } from '../parts.jsx';
 import { useState } from '../preact.js';
 import { link } from '../route.js';
-import { api } from '../server.js';
+import { api, mayWriteBelow } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
 import { BringBack } from './change.jsx';
 
@@ -121,7 +121,7 @@ const Prefix = ({ prefix, report: { release = 0, revision, error }, undo }) => (
     </a>{' '}
     {release > 0 && <a href={link('releases', prefix)}>(release {release})</a>}
     {!release && error && revision > 0 && (
-      <button type="button" onClick={() => undo({ path: prefix, revision })}>
+      <button type="button" disabled={!mayWriteBelow(prefix)} onClick={() => undo({ path: prefix, revision })}>
         Review and undo …
       </button>
     )}
