@@ -26,9 +26,9 @@ import (
 // A sample is a member with data for each page. Of each kind, the user kim may change one thing and only read another.
 // Things of one kind differ only in a number, so that the crawler operates one of them.
 type sample struct {
-	t    *testing.T
-	url  string
-	much bool // lists have more than one page
+	variant
+	t   *testing.T
+	url string
 
 	root *clientv3.Client
 	api  *page // sends requests as root; it has no tab
@@ -39,9 +39,9 @@ type sample struct {
 	rollingOut atomic.Bool
 }
 
-func newSample(t *testing.T, much bool) *sample {
+func newSample(t *testing.T, v variant) *sample {
 	cluster := kvorumtest.Start(t, 1, "--backup-to="+t.TempDir(), "--bcrypt-cost=4")
-	s := &sample{t: t, url: cluster.Endpoints()[0], much: much, root: cluster.Client()}
+	s := &sample{variant: v, t: t, url: cluster.Endpoints()[0], root: cluster.Client()}
 	s.addTeamRole()
 	enableAuth(t, s.root, "team")
 	root, err := clientv3.New(clientv3.Config{Endpoints: cluster.Endpoints(), Username: "root", Password: "rootpw", Logger: zap.NewNop()})
@@ -55,9 +55,12 @@ func newSample(t *testing.T, much bool) *sample {
 	for i := range s.size(1, 60) {
 		put(t, root, "/team/limits.json", fmt.Sprintf(`{"most":%d}`, i))
 	}
+	putMany(t, root, "/team/old%d", s.size(2, 210))
+	s.remove("/team/old")
+	putMany(t, root, "/config/old%d", 1)
+	s.remove("/config/old")
 	for i := range s.size(1, 25) {
 		s.api.call("PUT", fmt.Sprintf("quotas/prefix?prefix=/team/%d/&keys=100", i), nil)
-		s.api.call("POST", fmt.Sprintf("queues/spare-%d", i), nil)
 	}
 	for range s.size(0, 110) {
 		grant(t, root, s.numbered("/team-sessions/"))
@@ -85,6 +88,14 @@ func (s *sample) size(little, much int) int {
 	return little
 }
 
+// pair returns what kim may only read and what kim may change. For root they do not differ, so one suffices.
+func (s *sample) pair(readOnly, writable string) []string {
+	if s.user == "root" {
+		return []string{writable}
+	}
+	return []string{readOnly, writable}
+}
+
 // numbered returns a new name.
 func (s *sample) numbered(prefix string) string { return fmt.Sprint(prefix, s.serial.Add(1)) }
 
@@ -102,20 +113,24 @@ func (s *sample) addTeamRole() {
 			permit(permission, prefix, clientv3.GetPrefixRangeEnd(prefix))
 		}
 	}
-	for name, permission := range map[string]clientv3.PermissionType{"billing": read, "web": write} {
+	for name, permission := range map[string]clientv3.PermissionType{"kvorum-sync": read, "billing": read, "web": write} {
 		from, to := services.Range(name)
 		permit(permission, from, to)
 	}
 }
 
-// keyViews returns the folders and keys whose controls differ. The crawler does not walk the tree.
-func (s *sample) keyViews(user string) []view {
+// views returns where the crawler begins on a page. It does not walk the tree of keys, so it needs the folders and keys
+// whose controls differ.
+func (s *sample) views(page string) []view {
+	if page != "keys" {
+		return []view{{address: "#/" + page}}
+	}
 	past := fmt.Sprint("?rev=", s.past)
 	var views []view
 	for _, name := range []string{"", "limits.json", "binary", "long", "old1", past} {
 		views = append(views, view{address: "#/keys/team/" + name})
 	}
-	if user == "root" {
+	if s.user == "root" {
 		return append(views, view{"#/keys/pay/fee?view=edit", "with releases"})
 	}
 	for _, name := range []string{"", "colour", past} {
@@ -138,25 +153,23 @@ func (s *sample) restorers() []restorer {
 	}
 }
 
-// restore writes the data for the page of an address.
-func (s *sample) restore(address string) {
-	name, _, _ := strings.Cut(strings.TrimPrefix(address, "#/"), "/")
+// restore writes the data for a page.
+func (s *sample) restore(page string) {
 	for _, restorer := range s.restorers() {
-		if slices.Contains(strings.Fields(restorer.pages), name) {
+		if slices.Contains(strings.Fields(restorer.pages), page) {
 			restorer.run()
 		}
 	}
 }
 
+func (s *sample) remove(prefix string) {
+	s.must(second(s.root.Delete(s.t.Context(), prefix, clientv3.WithPrefix())))
+}
+
 func (s *sample) restoreKeys() {
-	remove := func(prefix string) { s.must(second(s.root.Delete(s.t.Context(), prefix, clientv3.WithPrefix()))) }
-	remove("/teamxy/") // where the crawler copies the folder
-	remove("/team/")
-	putMany(s.t, s.root, "/team/old%d", s.size(2, 210))
-	putMany(s.t, s.root, "/config/old%d", 1)
-	remove("/team/old")
-	remove("/config/old")
-	putMany(s.t, s.root, "/team/many/%d", s.size(1, 450))
+	s.remove("/teamxy/") // where the crawler copies the folder
+	s.remove("/team/")
+	putMany(s.t, s.root, "/team/many/%d", s.size(1, 210))
 	put(s.t, s.root, "/team/limits.json", `{"most":1}`, "/config/colour", "green", "/pay/fee", "1")
 	put(s.t, s.root, "/team/limits.json", `{"most":2}`, "/config/colour", "blue", "/pay/fee", "2", "/secret/token", "1",
 		"/team/binary", "\x00\xff", "/team/long", strings.Repeat("x", s.size(1, 5000))+strings.Repeat("\nx", s.size(1, 2100)))
@@ -203,7 +216,7 @@ func (s *sample) restoreReleases() {
 }
 
 func (s *sample) restoreLeases() {
-	for _, prefix := range []string{"/config/", "/team-"} {
+	for _, prefix := range s.pair("/config/", "/team-") {
 		grant(s.t, s.root, s.numbered(prefix+"sessions/"))
 		lease := grant(s.t, s.root)
 		attach(s.t, s.root, lease, fmt.Sprintf("%s/%x", s.numbered(prefix+"lock"), lease))
@@ -211,7 +224,7 @@ func (s *sample) restoreLeases() {
 }
 
 func (s *sample) restoreServices() {
-	for _, name := range []string{"billing", "web"} {
+	for _, name := range s.pair("billing", "web") {
 		for _, id := range []string{"a-serving", "drained"} {
 			s.api.call("PUT", fmt.Sprintf("services/%s/%s?addr=10.0.0.1:80&ttl=3600&tag=blue", name, id), nil)
 			s.api.call("PUT", fmt.Sprintf("services/%s/%s/drain", name, id), nil)
@@ -222,7 +235,7 @@ func (s *sample) restoreServices() {
 }
 
 func (s *sample) restoreMachines() {
-	for _, folder := range []string{"config", "team"} {
+	for _, folder := range s.pair("config", "team") {
 		_, err := services.Heartbeat(s.t.Context(), kvstore.NewStore(s.root.ActiveConnection()), &services.Registration{
 			Service: "kvorum-sync", ID: folder, Weight: 1, TTL: time.Hour, Failing: "invalid value",
 			Meta: map[string]string{
@@ -233,10 +246,13 @@ func (s *sample) restoreMachines() {
 	}
 }
 
-// restoreQueues gives two queues jobs in each state.
+// restoreQueues gives the queues jobs in each state.
 func (s *sample) restoreQueues() {
-	for name, jobs := range map[string]int{"audit": 2, "mail": s.size(2, 105)} {
-		path := "queues/" + name
+	for _, name := range s.pair("audit", "mail") {
+		path, jobs := "queues/"+name, 2
+		if name == "mail" {
+			jobs = s.size(2, 105)
+		}
 		var has struct{ Waiting, Claimed, Delayed, Dead int }
 		take := func() string {
 			s.api.call("POST", path+"?attempts=1", nil)

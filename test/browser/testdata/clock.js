@@ -3,7 +3,7 @@
 //
 // A timer of a second or more is a periodic refresh, and runs only in refresh(). A shorter one runs at once.
 
-/** @typedef {{ method: string, path: string, status: number }} Exchange */
+/** @typedef {{ request: string, status: number, writes: boolean }} Exchange */
 
 globalThis.clock = (() => {
   const REFRESH_MS = 1000;
@@ -51,19 +51,41 @@ globalThis.clock = (() => {
   globalThis.setTimeout = timerFunction(false);
   globalThis.setInterval = timerFunction(true);
   globalThis.clearTimeout = globalThis.clearInterval = (/** @type {number} */ id) => timers.delete(id);
+  AbortSignal.timeout = () => new AbortController().signal;
 
+  /** Requests that only read, although their method is POST. */
+  const READS = /\/(kv\/range|get|list|plan|export|syntax|forecast)$/;
+  const STREAMS = /\/(watch|snapshot)$/;
+
+  /**
+   * The responses since the last write or refresh. Most reads repeat an earlier one, and a request costs the browser
+   * more than rendering its result.
+   * @type {Map<string, Promise<[body: ArrayBuffer, status: number]>>}
+   */
+  const responses = new Map();
   const send = fetch;
+
   /** @type {(url: string, options?: RequestInit) => Promise<Response>} */
-  const exchange = async (url, options) => {
-    const response = await send(url, options);
-    exchanges.push({ method: options?.method ?? 'GET', path: new URL(response.url).pathname, status: response.status });
-    return response;
-  };
+  async function exchange(url, options) {
+    const [method, path] = [options?.method ?? 'GET', url.split('?')[0]];
+    if (STREAMS.test(path)) return send(url, options);
+    const writes = method !== 'GET' && !READS.test(path);
+    const key = [url, options?.body].join();
+    if (writes || !responses.has(key)) {
+      const read = async (/** @type {Response} */ response) => [await response.arrayBuffer(), response.status];
+      responses.set(key, send(url, options).then(read));
+    }
+    const [body, status] = await responses.get(key);
+    if (writes) responses.clear();
+    exchanges.push({ request: `${method} ${path}`, status, writes });
+    return new Response(body.byteLength ? body : null, { status });
+  }
   globalThis.fetch = (url, options) => track(exchange(url, options));
 
   for (const [{ prototype }, name] of [
     [Response, 'json'],
     [Response, 'text'],
+    [Response, 'arrayBuffer'],
     [Blob, 'arrayBuffer'],
     [Clipboard, 'writeText'],
   ]) {
@@ -92,14 +114,23 @@ globalThis.clock = (() => {
   /** Runs each waiting timer once. It first writes a key, since many pages reload only after a new revision. */
   async function refresh() {
     await send('/api/v1/kv?key=clock', { method: 'PUT', headers: { 'Kvorum-Console': '1' } });
+    responses.clear();
     for (const id of [...timers.keys()]) schedule(id);
     await idle();
   }
 
-  // Painting would take most of the processor time. The layout stays the same.
-  const unpainted = new CSSStyleSheet();
-  unpainted.replaceSync('body, dialog, [popover], ::backdrop { opacity: 0 !important; animation: none !important }');
-  document.adoptedStyleSheets = [unpainted];
+  // The test minimizes the window, so that the browser draws no frames. The page must still work as a visible one.
+  Object.defineProperty(document, 'hidden', { value: false });
+  globalThis.ResizeObserver = class {
+    /** @param {(entries: { contentRect: DOMRect }[]) => void} callback */
+    constructor(callback) {
+      let timer = 0;
+      this.observe = (/** @type {Element} */ target) => {
+        timer = setTimeout(() => callback([{ contentRect: target.getBoundingClientRect() }]));
+      };
+      this.disconnect = () => clearTimeout(timer);
+    }
+  };
 
   return { idle, refresh };
 })();

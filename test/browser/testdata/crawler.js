@@ -10,7 +10,7 @@
  * @typedef {object} Step
  * @property {string} name see nameOf
  * @property {string} subject the row of a table that has led to the control, such as a queue
- * @property {string} state see currentState
+ * @property {string} state see survey
  * @property {Set<string>} known the names of the controls at this step and before it
  * @property {boolean} isInPage false for the frame around the pages
  * @property {Step} [parent]
@@ -18,8 +18,9 @@
 /**
  * @typedef {object} Report
  * @property {string} control the steps that lead to it
- * @property {boolean} vanished it was found once, but not again
- * @property {boolean} stale the caller must restore its data, and call resume
+ * @property {boolean} [vanished] it was found once, but not again
+ * @property {boolean} [stale] the caller must restore its data, and call resume
+ * @property {string} [dialog] the title of the dialog that is open afterwards
  * @property {string[]} writes the requests that have changed something
  * @property {string[]} faults
  */
@@ -31,9 +32,8 @@ globalThis.crawler = (() => {
   /** These would end the session of the test. */
   const SPARED = /Sign out$|^root > Edit/;
 
-  /** Requests that only read, although their method is POST. A page may send the first ones to learn its rights. */
-  const PROBES = /\/(watch|kv\/range)$/;
-  const READS = /\/(watch|kv\/range|get|list|plan|export|syntax|forecast|snapshot)$/;
+  /** A page may send these requests to learn its rights. */
+  const PROBES = /^GET |\/kv\/range$/;
   const DENIAL = /does not have permission|permission denied/g;
 
   // ---- Kinds of controls
@@ -63,15 +63,21 @@ globalThis.crawler = (() => {
       return ['link', target, query.get('view'), ...query.keys(), ...markup].filter(Boolean).join(' ');
     }
     if (control.matches('li, li summary')) return control.localName;
+    if (control.matches('[role=menuitem]')) return plain(control.firstChild.textContent);
     const label = control.closest('fieldset')?.firstChild ?? control.labels?.[0] ?? control;
     return plain(control.title || control.ariaLabel || label.textContent).slice(0, 60);
   }
 
-  /** @param {HTMLElement} control */
-  const isShared = control => control.matches('.copy, .icon-only');
+  /**
+   * Whether a control does the same wherever it is, as a link to another page does.
+   * @param {HTMLElement} control
+   */
+  const isShared = control =>
+    control.matches('.copy, .icon-only') ||
+    (control.matches('main a') && parse(control.getAttribute('href')).page !== parse(start).page);
 
   /**
-   * Controls with the same name are of one kind.
+   * A name finds a control again after the page has changed. The rows of a list share their names.
    * @param {HTMLElement} control
    */
   function nameOf(control) {
@@ -87,21 +93,18 @@ globalThis.crawler = (() => {
   const controls = () =>
     [...(topLayer() ?? document).querySelectorAll(CONTROLS)].filter(c => !c.disabled && c.checkVisibility());
 
-  /** @param {string} name */
-  const find = name => controls().find(control => nameOf(control) === name);
-
-  /** Identifies what the page shows, as far as that concerns its controls. */
-  function currentState() {
-    const lasting = controls().filter(control => !control.closest('.message'));
-    return [location.hash, ...new Set(lasting.map(c => [nameOf(c), c.value, c.checked, c.ariaChecked].join()))].join();
+  /** Returns the first control of each name, and a state that identifies what the page shows of them. */
+  function survey() {
+    const named = new Map([...Map.groupBy(controls(), nameOf)].map(([name, [first]]) => [name, first]));
+    const lasting = [...named].filter(([, control]) => !control.closest('.message'));
+    const settings = lasting.map(([name, c]) => [name, c.value, c.checked, c.ariaChecked]);
+    return { named, state: [location.hash, ...settings].join() };
   }
 
   // ---- Operating a control
 
   /** @type {Report} */
   let report;
-  /** @type {Step} */
-  let current;
   let start = '';
   let place = '';
 
@@ -148,7 +151,8 @@ globalThis.crawler = (() => {
       typed += key;
       await clock.refresh();
       if (document.activeElement !== field) return fail(`“${name}” has lost the focus`);
-      if (field.value !== typed + after) return fail(`“${name}” has “${field.value}” instead of “${typed + after}”`);
+      const want = typed + after;
+      if (field.value !== want) return fail(`“${name}” has “${field.value}” instead of “${want}”`);
     }
   }
 
@@ -175,13 +179,14 @@ globalThis.crawler = (() => {
     if (field.isConnected && choice() !== chosen) fail(`“${name}” has lost its choice`);
   }
 
-  /** The names of the fields that were changed slowly. */
+  /** The fields that were changed slowly. A dialog has the same fields for each key or folder in its title. */
   const checkedFields = new Set();
 
   /** @param {HTMLElement} field */
   async function change(field) {
-    const slowly = !checkedFields.has(nameOf(field));
-    checkedFields.add(nameOf(field));
+    const kind = parse(start).page + nameOf(field).replace(/\/\S*|# keys?/, '');
+    const slowly = !checkedFields.has(kind);
+    checkedFields.add(kind);
     await (field.matches(TEXT_FIELDS) ? type : choose)(field, slowly);
   }
 
@@ -213,12 +218,12 @@ globalThis.crawler = (() => {
     const [viewBefore, denialsBefore] = [view(), denials()];
     control.focus();
     control.click();
-    const posted = (await clock.idle()).filter(e => e.method !== 'GET');
-    const denied = posted.find(e => e.status === 403 && !PROBES.test(e.path));
-    if (denied) fail(`the control is enabled, but ${denied.method} ${denied.path} is denied`);
+    const exchanges = await clock.idle();
+    const denied = exchanges.find(e => e.status === 403 && !PROBES.test(e.request));
+    if (denied) fail(`the control is enabled, but ${denied.request} is denied`);
     else if (view() === viewBefore && denials() > denialsBefore) fail('the control is enabled, but shows a denial');
-    const writes = posted.filter(e => e.status < 300 && !READS.test(e.path));
-    report.writes.push(...writes.map(e => `${e.method} ${e.path}`));
+    const writes = exchanges.filter(e => e.writes && e.status < 300);
+    report.writes.push(...writes.map(e => e.request));
     return writes.length > 0;
   }
 
@@ -245,10 +250,23 @@ globalThis.crawler = (() => {
   const pending = [];
   const kinds = new Set();
 
-  /** Whether the page is still the one that is searched. Each folder and key is searched only on request. */
+  /** Whether the page is still the one that is searched. Each folder, key and revision is searched only on request. */
   function isAtStart() {
     const [now, then] = [parse(location.hash), parse(start)];
-    return now.page === then.page && (now.page !== 'keys' || now.key === then.key);
+    const isSameKey = now.key === then.key && now.query.get('rev') === then.query.get('rev');
+    return now.page === then.page && (now.page !== 'keys' || isSameKey);
+  }
+
+  /**
+   * The crawler operates one control of each kind. The parts that many dialogs have count once for each page.
+   * @param {HTMLElement} control
+   * @param {string} subject
+   */
+  function kindOf(control, subject) {
+    if (!control.closest('main') || isShared(control)) return nameOf(control);
+    const label = labelOf(control);
+    const isCommon = control.closest('dialog') && (control.role === 'radio' || /^(Cancel|Back|summary)$/.test(label));
+    return (isCommon ? [parse(start).page, label] : [place, subject, nameOf(control)]).join();
   }
 
   /**
@@ -257,20 +275,22 @@ globalThis.crawler = (() => {
    * @param {string} subject
    */
   function discover(parent, subject = '') {
-    const state = currentState();
+    const { named, state } = survey();
     const known = new Set(parent?.known);
     const isFrame = parent && !parent.isInPage;
-    for (const control of controls()) {
-      const name = nameOf(control);
+    const found = [];
+    for (const [name, control] of named) {
       const isInPage = !!control.closest('main');
       const isOfInterest = control.closest('.message') || (!hasWritten && isAtStart() && !(isFrame && isInPage));
       const isTyped = filled.has(control) && control.matches(TEXT_FIELDS);
       if (known.has(name) || !isOfInterest || isTyped || SPARED.test(name)) continue;
       known.add(name);
-      const kind = isInPage && !isShared(control) ? [place, subject, name].join() : name;
-      if (!kinds.has(kind)) pending.push({ name, subject, state, known, parent, isInPage });
+      const kind = kindOf(control, subject);
+      if (!kinds.has(kind)) found.push({ name, subject, state, known, parent, isInPage });
       kinds.add(kind);
     }
+    // The button that submits a dialog comes last, so its other controls need no restored data.
+    pending.push(...found.reverse());
   }
 
   async function closeTopLayer() {
@@ -282,14 +302,20 @@ globalThis.crawler = (() => {
 
   /** @param {string} address */
   async function visit(address) {
-    location.hash = address;
+    history.replaceState(null, '', address);
+    dispatchEvent(new HashChangeEvent('hashchange'));
     await clock.idle();
   }
 
-  /** Opens the start anew. The detour discards the state of its page. */
-  async function reopen() {
+  /**
+   * Opens the start anew. The detour discards the state of its page, and is a cheap place for a refresh.
+   * @param {boolean} refreshes
+   */
+  async function reopen(refreshes) {
     while (topLayer()) await closeTopLayer();
-    await visit(start.startsWith('#/cluster') ? '#/locks' : '#/cluster');
+    const { page } = parse(start);
+    if (refreshes || parse(location.hash).page === page) await visit(page === 'cluster' ? '#/locks' : '#/cluster');
+    if (refreshes) await clock.refresh();
     await visit(start);
   }
 
@@ -300,21 +326,21 @@ globalThis.crawler = (() => {
   async function reach(step) {
     const path = pathTo(step);
     const position = () => {
-      const state = currentState();
-      return path.findLastIndex(s => s.state === state && find(s.name));
+      const { named, state } = survey();
+      return path.findLastIndex(s => s.state === state && named.has(s.name));
     };
     let from = position();
     while (from < 0 && topLayer()) {
       await closeTopLayer();
       from = position();
     }
-    if (from < 0) await reopen();
+    if (from < 0) await reopen(false);
     for (const { name } of path.slice(Math.max(from, 0), -1)) {
-      const control = find(name);
+      const control = survey().named.get(name);
       if (!control) return undefined;
       await operate(control);
     }
-    return find(step.name);
+    return survey().named.get(step.name);
   }
 
   /**
@@ -323,6 +349,7 @@ globalThis.crawler = (() => {
    * @param {string} scope
    */
   async function begin(address, scope) {
+    pending.length = 0; // the previous search may have failed
     start = address;
     place = parse(address).page + scope;
     await resume();
@@ -333,15 +360,14 @@ globalThis.crawler = (() => {
   /** Continues after the test has restored its data. */
   async function resume() {
     hasWritten = false;
-    await clock.refresh();
-    await reopen();
+    await reopen(true);
   }
 
   /** Operates the next control, and returns a report. It returns null if there is none. */
   async function next() {
-    current = pending.pop();
+    const current = pending.pop();
     if (!current) return null;
-    report = { control: describe(current), vanished: false, stale: false, writes: [], faults: [] };
+    report = { control: describe(current), writes: [], faults: [] };
     const control = await reach(current);
     if (control) {
       const row = rowOf(control);
@@ -349,7 +375,8 @@ globalThis.crawler = (() => {
       await operate(control);
       discover(current, subject);
     }
-    return { ...report, vanished: !control, stale: hasWritten && pending.at(-1)?.parent !== current };
+    const dialog = plain(document.querySelector('dialog[open] h2')?.textContent);
+    return { ...report, dialog, vanished: !control, stale: hasWritten && pending.at(-1)?.parent !== current };
   }
 
   return { begin, resume, next };
