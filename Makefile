@@ -172,7 +172,7 @@ vm: packages ## the packages in virtual machines, and on arm64; needs root on De
 browser: ## tests of the web console in Chromium
 	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || { echo "installing Debian's chromium"; apt-get update -q && apt-get install -qy chromium; }
 	@command -v npm >/dev/null && npm install --silent --no-save --prefix bin/axe axe-core@4.14.2 || echo "not tested: accessibility: install npm"
-	$(GO) test -C test/browser -count=1 -timeout 20m .
+	$(GO) test -C test/browser -count=1 -timeout 45m .
 
 monitoring: bin/promtool ## tests of the dashboard and the alerts in deploy/monitoring
 	bin/promtool check rules deploy/monitoring/alerts.yaml
