@@ -23,6 +23,7 @@ jobs:
           - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES=./test/crash
           - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES=./test/reference
           - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES='./test/hostile ./test/locks ./test/queues ./test/sim'
+          - .ci/run programs && make campaign-tests FLAGS=-exhaustive PACKAGES='./test/keys ./test/releases'
           - .ci/run events
           - FUZZTIME=100000x .ci/run fuzz
           - make packages-reproduce

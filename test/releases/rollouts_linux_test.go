@@ -59,7 +59,7 @@ func TestRollout_BadReleaseReachesOneMachine(t *testing.T) {
 func TestRollout_SurvivesKills(t *testing.T) {
 	testenv.Campaign(t)
 	victims := []string{"apply", "leader", "machine"}
-	for _, victim := range victims {
+	for _, victim := range testenv.Sample(t, 1, victims) {
 		t.Run("20 machines/"+victim, func(t *testing.T) {
 			if recovery := startFleet(t, 20, 3).killAtEachStep(victim, breaksReload, breaksHealth, works); recovery > recoveryMax {
 				t.Errorf("a machine has needed %v to recover", recovery)
