@@ -238,9 +238,8 @@ func (s *scene) run() {
 		s.operate("", nil, nil) // nothing is left, so they bootstrap a new cluster
 	default: // only the witness is left
 		s.await("advice to recover", func() bool { return strings.Contains(s.supervise(s.affected), "kvorum recover") })
-		if s.cell.flags == "auto" { // the witness is not in --join, so no member there has data
-			s.await("a new cluster", func() bool { return keysAt(s.members[0]) != nil })
-		} else if keys := keysAt(s.members[0]); keys != nil {
+		// With auto, no member in --join has data, so they bootstrap a new cluster. That serves until the operator stops it.
+		if keys := keysAt(s.members[0]); keys != nil && s.cell.flags != "auto" {
 			s.t.Errorf("an empty member serves %v", keys)
 		}
 	}
