@@ -5,9 +5,11 @@
 // CS2: if the stream breaks, each call that may have been sent fails with the code Unavailable or Canceled, as a unary call does when
 // its connection breaks. Its outcome is unknown.
 //
-// A caller adds its call to a queue, and waits for the result or the end of its context. It does not send the call itself, because
-// gRPC's SendMsg can block beyond the caller's deadline. The sender goroutine packs all queued calls into one message, and the
-// receiver goroutine passes the responses to their callers.
+// A caller adds its call to a queue, and waits for the result or the end of its context. The sender goroutine packs all queued calls
+// into one message, and the receiver goroutine passes the responses to their callers.
+//
+// A caller must not wait in gRPC's SendMsg, which ignores its deadline. But SendMsg blocks only behind earlier messages that are not yet
+// written. So if the server has read all of those, and no other call is open, the caller sends its own, and saves a goroutine switch.
 package callstream
 
 import (
@@ -49,12 +51,21 @@ type Stream struct {
 	answered atomic.Int64  // calls that the last message of the server has ended
 	peer     peer.Peer     // set before accepts
 
+	out struct { // locked before mu, and while SendMsg runs
+		sync.Mutex
+		stream  grpc.ClientStream // set before accepts
+		table   callwire.Table
+		message []byte
+	}
+
 	mu struct {
 		sync.Mutex
 		calls    map[uint32]*call // the open calls, sent or not
 		queue    []*call          // the calls to send, in order; may include some that have ended
 		canceled []uint32         // the cancellations to send
 		last     uint32           // number of the latest call
+		newest   *call            // the last call of the last message; nil if that had none
+		unread   bool             // the server may not have read the last message
 		draining bool
 		closed   bool // drained is closed
 	}
@@ -91,11 +102,12 @@ func (s *Stream) Run(ctx context.Context, conn grpc.ClientConnInterface) error {
 	if server, known := peer.FromContext(stream.Context()); known {
 		s.peer = *server
 	}
+	s.out.stream = stream
 	s.mu.Lock()
 	s.accepts.Store(!s.mu.draining)
 	s.mu.Unlock()
 
-	running.Go(func() { s.send(ctx, stream) })
+	running.Go(func() { s.send(ctx) })
 	s.end(s.receive(stream))
 	return nil
 }
@@ -162,8 +174,14 @@ func (s *Stream) Invoke(ctx context.Context, path string, headers metadata.MD, i
 		return ErrNotCarried
 	}
 	c := newCall(ctx, path, headers, in, out, options)
-	if c == nil || !s.enqueue(c) {
+	if c == nil {
 		return ErrNotCarried
+	}
+	switch open := s.enqueue(c); {
+	case open == 0:
+		return ErrNotCarried
+	case open > 1 || !s.trySend():
+		wake.Up(s.work)
 	}
 	select {
 	case <-c.done:
@@ -178,11 +196,12 @@ func (s *Stream) Invoke(ctx context.Context, path string, headers metadata.MD, i
 	return c.result(out, options, &s.peer)
 }
 
-func (s *Stream) enqueue(c *call) bool {
+// enqueue returns the number of open calls, or 0 if the stream does not accept the call.
+func (s *Stream) enqueue(c *call) (open int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.draining {
-		return false
+		return 0
 	}
 	for s.mu.last++; s.mu.calls[s.mu.last] != nil; { // the numbers wrap around
 		s.mu.last++
@@ -190,8 +209,7 @@ func (s *Stream) enqueue(c *call) bool {
 	c.number = s.mu.last
 	s.mu.calls[c.number] = c
 	s.mu.queue = append(s.mu.queue, c)
-	wake.Up(s.work)
-	return true
+	return len(s.mu.calls)
 }
 
 // finishLocked ends a call, unless it has ended already. Its caller then owns it.

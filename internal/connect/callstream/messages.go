@@ -34,33 +34,51 @@ func (bytesCodec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 // send sends the queued calls and cancellations until the stream ends. It also ends a stream that is idle.
-func (s *Stream) send(ctx context.Context, stream grpc.ClientStream) {
+func (s *Stream) send(ctx context.Context) {
 	idle := time.NewTicker(idleTimeout)
 	defer idle.Stop()
-	var table callwire.Table
-	var message []byte
-	for wasUsed := false; ; {
+	for last := uint32(0); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-idle.C:
 			s.mu.Lock()
-			if !wasUsed && len(s.mu.calls) == 0 {
+			if s.mu.last == last && len(s.mu.calls) == 0 {
 				s.drainLocked()
 			}
+			last = s.mu.last
 			s.mu.Unlock()
-			wasUsed = false
-			continue
 		case <-s.work:
-			wasUsed = true
+			if s.answered.Swap(0) > 1 {
+				runtime.Gosched() // the other callers that have just received a response may add their next calls
+			}
+			s.out.Lock()
+			s.sendNextLocked()
+			s.out.Unlock()
 		}
-		if s.answered.Swap(0) > 1 {
-			runtime.Gosched() // the other callers that have just received a response may add their next calls
-		}
-		if message = s.pack(message[:0], &table); len(message) > 0 && stream.SendMsg(&message) != nil {
-			s.Drain() // RecvMsg returns the reason
-			return
-		}
+	}
+}
+
+// trySend sends the next message, unless that could block, or other callers are about to add their calls.
+func (s *Stream) trySend() bool {
+	if s.answered.Load() > 1 || !s.out.TryLock() {
+		return false
+	}
+	defer s.out.Unlock()
+	s.mu.Lock()
+	mayBlock := s.mu.unread
+	s.mu.Unlock()
+	if !mayBlock {
+		s.sendNextLocked()
+	}
+	return !mayBlock
+}
+
+// sendNextLocked sends one message, if there is anything to send. It requires s.out.
+func (s *Stream) sendNextLocked() {
+	out := &s.out
+	if out.message = s.pack(out.message[:0], &out.table); len(out.message) > 0 && out.stream.SendMsg(&out.message) != nil {
+		s.Drain() // RecvMsg returns the reason
 	}
 }
 
@@ -76,6 +94,7 @@ func (s *Stream) pack(message []byte, table *callwire.Table) []byte {
 		r := callwire.Record{Kind: callwire.Cancel, Call: s.mu.canceled[0]}
 		message = r.Append(message)
 	}
+	var newest *call
 	now, taken := time.Now(), 0
 	for ; taken < len(s.mu.queue) && len(message) <= packBytes; taken++ {
 		c := s.mu.queue[taken]
@@ -87,7 +106,10 @@ func (s *Stream) pack(message []byte, table *callwire.Table) []byte {
 			continue
 		}
 		message, r.Value = table.Index(message, c.method)
-		message, c.sent = r.Append(message), true
+		message, c.sent, newest = r.Append(message), true, c
+	}
+	if len(message) > 0 {
+		s.mu.newest, s.mu.unread = newest, true
 	}
 	clear(s.mu.queue[:taken])
 	if taken == len(s.mu.queue) {
@@ -137,6 +159,9 @@ func (s *Stream) unpack(message []byte) error {
 			}
 		case callwire.End:
 			c.trailer = r.Body
+			if c == s.mu.newest {
+				s.mu.newest, s.mu.unread = nil, false
+			}
 			s.finishLocked(c, statusOf(&r))
 		case callwire.Refuse: // the server is stopping or at a limit, and would probably refuse the next call too
 			s.finishLocked(c, ErrNotCarried)

@@ -90,9 +90,9 @@ func (b *links) Close() {
 
 func (*links) ResolverError(error)                                        {} // the addresses are not looked up
 func (*links) UpdateSubConnState(balancer.SubConn, balancer.SubConnState) {} // each link has a listener
-func (*links) ExitIdle()                                                  {} // links reconnect at once
+func (*links) ExitIdle()                                                  {} // links reconnect by their own rules
 
-// publishLocked makes waiting calls pick again.
+// publishLocked makes waiting calls pick again. If no link is ready, it connects those that wait.
 func (b *links) publishLocked() {
 	state := connectivity.TransientFailure
 	switch _, err := b.anyLocked(); err {
@@ -100,6 +100,11 @@ func (b *links) publishLocked() {
 		state = connectivity.Ready
 	case balancer.ErrNoSubConnAvailable:
 		state = connectivity.Connecting
+	}
+	if state != connectivity.Ready {
+		for _, r := range b.mu.routes {
+			r.current.hurryLocked()
+		}
 	}
 	b.conn.UpdateState(balancer.State{ConnectivityState: state, Picker: b})
 }
@@ -167,6 +172,7 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 	use := func(e *Endpoint) (*link, error) {
 		c.link = b.mu.routes[e.Address].current
 		e.useLinkLocked(c.link)
+		c.link.hurryLocked() // for the next call
 		return c.link, c.link.unusable
 	}
 	switch {
@@ -206,7 +212,7 @@ const raceDelay = 500 * time.Millisecond
 // kernel accepts connections for a frozen server, and the next one may reach another. The next spare is due after delay;
 // isCharged says whether the budget has been charged for it.
 func (b *links) raceLocked(r *route, delay, interval time.Duration, isCharged bool) {
-	r.stopRaceLocked()
+	r.stopTimerLocked()
 	var timer *time.Timer
 	timer = time.AfterFunc(delay, func() {
 		p := b.pool.Load()
@@ -214,7 +220,7 @@ func (b *links) raceLocked(r *route, delay, interval time.Duration, isCharged bo
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		switch _, err := b.anyLocked(); {
-		case r.race != timer:
+		case r.timer != timer:
 		case err == nil || !isAllowed:
 			b.raceLocked(r, interval, interval, isCharged)
 		case !isCharged:
@@ -224,5 +230,5 @@ func (b *links) raceLocked(r *route, delay, interval time.Duration, isCharged bo
 			b.raceLocked(r, 2*interval, 2*interval, false)
 		}
 	})
-	r.race = timer
+	r.timer = timer
 }

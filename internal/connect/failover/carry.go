@@ -23,11 +23,15 @@ type CarryPolicy int
 
 const (
 	CarryNever    CarryPolicy = iota
-	CarryWhenBusy             // after busyCalls calls within a second, so that short commands and idle clients hold no stream
+	CarryWhenBusy             // after busyCalls calls of the application within busyTime, so that short commands and idle clients hold no stream
 	CarryAlways               // with the first call; for tests
 )
 
-const busyCalls = 8
+// A stream costs about as much as it saves in busyCalls calls, and stays open for at least twice busyTime.
+const (
+	busyCalls = 4
+	busyTime  = 5 * time.Second
+)
 
 // reopenDelay is the time without a call stream after one has failed to open.
 const reopenDelay = 10 * time.Second
@@ -53,7 +57,7 @@ func (k *carrying) wantsStream(policy CarryPolicy, now time.Time) bool {
 	if k.declined || now.Before(k.since) {
 		return false
 	}
-	if now.Sub(k.since) > time.Second {
+	if now.Sub(k.since) > busyTime {
 		k.since, k.calls = now, 0
 	}
 	k.calls++
@@ -89,7 +93,8 @@ func (p *Pool) streamFor(c *call) (*callstream.Stream, metadata.MD) {
 	if err != nil {
 		return nil, nil
 	}
-	if l.carrying.stream == nil && l.carrying.wantsStream(p.options.Carry, time.Now()) {
+	isOccasional := c.background && p.options.Carry != CarryAlways // all machines of a fleet make a few such calls at once
+	if l.carrying.stream == nil && !isOccasional && l.carrying.wantsStream(p.options.Carry, time.Now()) {
 		p.openStreamLocked(l)
 	}
 	return l.carrying.stream, headers

@@ -23,7 +23,8 @@ func TestCarrying_WantsAStreamOnlyWhileBusy(t *testing.T) {
 		want     int
 	}{
 		"busy":            {carrying{}, 100 * time.Millisecond, busyCalls},
-		"slow":            {carrying{}, 200 * time.Millisecond, 0},
+		"every second":    {carrying{}, time.Second, busyCalls},
+		"slow":            {carrying{}, 2 * time.Second, 0},
 		"declined":        {carrying{declined: true}, 100 * time.Millisecond, 0},
 		"after a failure": {carrying{since: time.Unix(5, 0)}, 100 * time.Millisecond, 49 + busyCalls},
 	} {

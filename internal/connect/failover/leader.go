@@ -40,6 +40,14 @@ func (p *Pool) observeRole(e *Endpoint, trailer metadata.MD) {
 	}
 }
 
+// leaderLocked returns the endpoint of the leader, or nil if it is not known.
+func (p *Pool) leaderLocked() *Endpoint {
+	if time.Since(p.mu.leader.seen) > leaderMemory {
+		return nil
+	}
+	return p.mu.leader.endpoint
+}
+
 // leaderForLocked returns the index of the leader if a call should prefer it to equally good endpoints, and otherwise -1. A write
 // saves two messages between members there, and shares its Raft entry with those of more clients. With 32 users on two cores, that
 // raises the rate of puts by about a third.
@@ -51,8 +59,6 @@ func (p *Pool) leaderForLocked(c *call) int {
 		return -1
 	case c.background, p.options.Proxy: // these come from many clients, whose load the members must share
 		return -1
-	case time.Since(p.mu.leader.seen) > leaderMemory:
-		return -1
 	}
-	return slices.Index(p.mu.endpoints, p.mu.leader.endpoint)
+	return slices.Index(p.mu.endpoints, p.leaderLocked())
 }

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"math/rand/v2"
 	"net"
 	"sync/atomic"
 	"time"
@@ -23,7 +24,7 @@ type route struct {
 	// Protected by links.mu.
 	current *link
 	spare   *link       // may be nil
-	race    *time.Timer // set while current is connecting; see links.raceLocked
+	timer   *time.Timer // starts another attempt to connect; see links.raceLocked and link.reconnectLocked
 }
 
 // link is a gRPC connection that reconnects when it is lost.
@@ -40,6 +41,7 @@ type link struct {
 	// Protected by links.mu.
 	unusable error // the error for the picker; nil if the link is ready
 	closed   bool
+	waits    bool // it is idle until route.timer connects it
 	carrying carrying
 }
 
@@ -71,9 +73,10 @@ func (l *link) update(s balancer.SubConnState) {
 		return
 	}
 	if l == r.current {
-		r.stopRaceLocked()
+		r.stopTimerLocked()
 	}
 	l.ready.Store(s.ConnectivityState == connectivity.Ready)
+	l.waits = false
 	l.carrying.reset()
 	switch state := s.ConnectivityState; {
 	case state == connectivity.Connecting:
@@ -92,15 +95,38 @@ func (l *link) update(s balancer.SubConnState) {
 		l.demote()
 		l.unusable = s.ConnectionError // until the link is ready, so that calls do not wait for each further attempt
 	case state == connectivity.Idle:
-		if l.unusable == nil {
-			l.unusable = balancer.ErrNoSubConnAvailable
-		}
-		l.conn.Connect()
+		l.reconnectLocked()
 	}
 	if r.spare != nil && r.spare.unusable == nil && r.current.unusable != nil {
 		r.promoteLocked()
 	}
 	b.publishLocked()
+}
+
+// reconnectLocked connects a current link that has lost its connection, or has waited after a failed attempt.
+//
+// A failed attempt costs a client as much as a heartbeat, and a dead member may stay dead for hours. So further attempts are as rare as
+// the members' interval allows, which also spreads the handshakes at a member that returns. The link does not wait if no other one is
+// ready (links.publishLocked), or if a probe or another pinned call needs it (links.chooseLocked).
+func (l *link) reconnectLocked() {
+	p := l.route.links.pool.Load()
+	if l.unusable == nil {
+		l.unusable = balancer.ErrNoSubConnAvailable
+	}
+	if p == nil || l.unusable == balancer.ErrNoSubConnAvailable {
+		l.conn.Connect()
+		return
+	}
+	l.waits = true
+	l.route.timer = time.AfterFunc(rand.N(p.budget.Interval().Patience()+1), l.conn.Connect)
+}
+
+// hurryLocked ends the wait of reconnectLocked.
+func (l *link) hurryLocked() {
+	if l.waits {
+		l.waits = false
+		l.conn.Connect()
+	}
 }
 
 // openSpareLocked replaces the spare link with a new one, which prefers another address of the host.
@@ -114,7 +140,7 @@ func (r *route) openSpareLocked() {
 }
 
 func (r *route) promoteLocked() {
-	r.stopRaceLocked()
+	r.stopTimerLocked()
 	r.current.closeLocked()
 	r.current, r.spare = r.spare, nil
 }
@@ -126,15 +152,15 @@ func (r *route) closeSpareLocked() {
 	}
 }
 
-func (r *route) stopRaceLocked() {
-	if r.race != nil {
-		r.race.Stop()
-		r.race = nil
+func (r *route) stopTimerLocked() {
+	if r.timer != nil {
+		r.timer.Stop()
+		r.timer = nil
 	}
 }
 
 func (r *route) closeLocked() {
-	r.stopRaceLocked()
+	r.stopTimerLocked()
 	r.closeSpareLocked()
 	r.current.closeLocked()
 }

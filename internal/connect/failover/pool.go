@@ -248,8 +248,8 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 		e.heard = time.Now()
 		if c.background { // a member that serves these calls must not get a probe for each
 			e.passed = e.heard
-		} else if c.recorded && e.heard.Sub(c.assigned) > probeDelay {
-			e.committed = e.heard
+		} else if c.recorded {
+			e.recordCommit(c.assigned, e.heard)
 		}
 	} else if isTimeout(err) && time.Since(c.waiting) >= probeDelay { // otherwise the endpoint has had no chance
 		p.recordTimeoutLocked(e)

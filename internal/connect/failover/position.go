@@ -29,7 +29,7 @@ const (
 // knownPosition is the position that probes have reported for the IDs of writes.
 type knownPosition struct {
 	requestid.Position
-	asked    time.Time // when all endpoints were last probed
+	asked    time.Time // when a renewal last began
 	reported time.Time // when any endpoint last reported
 	required time.Time // writes wait for a report that is not older than this
 }
@@ -50,14 +50,18 @@ func (p *Pool) PositionWithin(ctx context.Context, limit time.Duration) requesti
 	}
 	isRecent := !p.mu.position.asked.IsZero() && time.Since(p.mu.position.reported) < ageMax
 	if age := time.Since(p.mu.position.asked); age > positionInterval && !isRecent {
-		switch known := &p.mu.position; {
-		case age > unsupportedAgeMax:
-			known.required = time.Now()
-		case known.History != 0 && age > positionAgeMax && time.Since(known.reported) > positionAgeMax:
-			known.required = time.Now()
+		known, leader := &p.mu.position, p.leaderLocked()
+		isDoubtful := func(e *Endpoint) bool { return p.stateLocked(e) > quiet }
+		known.asked = time.Now()
+		switch {
+		case age > unsupportedAgeMax, known.History != 0 && age > positionAgeMax && time.Since(known.reported) > positionAgeMax:
+			known.required = known.asked
+			p.probeAllLocked()
+		case leader != nil && !slices.ContainsFunc(p.mu.endpoints, isDoubtful):
+			p.probeLocked(leader) // no write waits for this, and the writes go there
+		default:
+			p.probeAllLocked()
 		}
-		p.mu.position.asked = time.Now()
-		p.probeAllLocked()
 	}
 	required := p.mu.position.required
 	p.mu.Unlock()

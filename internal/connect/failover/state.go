@@ -6,7 +6,8 @@ import "time"
 // draw the conclusions, and read no clock.
 type evidence struct {
 	heard     time.Time // when a call or probe last succeeded
-	committed time.Time // when a write with an ID last succeeded after more than probeDelay
+	slowed    time.Time // when a write with an ID last succeeded after more than probeDelay
+	committed time.Time // when such a write last succeeded, however quickly, within slowMemory of that
 	timedOut  time.Time // when a call last reached its deadline
 
 	// From probes, and from the heartbeats that replace them.
@@ -32,14 +33,27 @@ func (e *evidence) isHealthy() bool { return e.problem == "" }
 
 // lastSignFor returns when the endpoint was last shown to work, for a call that was sent at a time.
 //
-// In a busy cluster each write takes long enough to cause a probe, although its predecessor has just shown more than a probe can.
-// So that write counts as one. A quick write does not, since a client that needs no probes notices a failure sooner. Nor does a
-// write count for the calls that it has overtaken, which a balancer may have sent to another member.
+// In a busy cluster many writes take long enough to cause a probe, although their predecessors have just shown more than a probe can.
+// So there each write counts as one. While all writes are quick they do not, since a client that needs no probes notices a failure sooner.
+// Nor does a write count for the calls that it has overtaken, which a balancer may have sent to another member.
 func (e *evidence) lastSignFor(sent time.Time) time.Time {
 	if e.committed.After(e.passed) && !sent.Before(e.committed) {
 		return e.committed
 	}
 	return e.passed
+}
+
+// slowMemory is how long a cluster counts as busy after a slow write.
+const slowMemory = 2 * time.Second
+
+// recordCommit records the success of a write with an ID.
+func (e *evidence) recordCommit(sent, now time.Time) {
+	if now.Sub(sent) > probeDelay {
+		e.slowed = now
+	}
+	if now.Sub(e.slowed) < slowMemory {
+		e.committed = now
+	}
 }
 
 // state is a pool's judgment of an endpoint. Lower is better.
