@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/proxy"
+	"github.com/kvorum/kvorum/internal/testenv/proxytest"
 	"github.com/kvorum/kvorum/internal/testenv/wait"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
@@ -94,6 +96,18 @@ func TestCallStream_CarriesCallsAcrossARestart(t *testing.T) {
 	members.Stop(0)
 	members.Restart(0)
 	awaitCallStream(t, c, streams)
+}
+
+func TestCallStream_CarriesCallsToAndFromAProxy(t *testing.T) {
+	t.Parallel()
+	member, fromProxy := countStreams(t, kvorumtest.Start(t, 1).Endpoints()[0])
+	address, toProxy := countStreams(t, proxytest.Start(t, proxy.Options{Endpoints: []string{member}, SyncInterval: -1}))
+	c := newClient(t, client.Config{Endpoints: []string{address}})
+	awaitCallStream(t, c, toProxy)
+	awaitCallStream(t, c, fromProxy)
+	if fromProxy.Load() == 0 {
+		t.Error("the proxy has bypassed the relay")
+	}
 }
 
 func TestCallStream_ChecksTheLoginOfEachCall(t *testing.T) {

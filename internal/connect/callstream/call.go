@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/protocol/callwire"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -31,7 +32,7 @@ const (
 type call struct {
 	// Immutable.
 	method           callwire.Method
-	requestID        string
+	text             []byte           // see callwire.CallText
 	deadline         time.Time        // zero: none
 	codec            encoding.CodecV2 // nil: protobuf
 	responseBytesMax int
@@ -99,12 +100,9 @@ func (c *call) encodeMethod(ctx context.Context, path string, more metadata.MD) 
 	for name, values := range more {
 		md[name] = append(md[name], values...)
 	}
-	if ids := md[requestid.Header]; len(ids) > 0 {
-		if len(ids) > 1 || ids[0] == "" || len(ids[0]) > callwire.RequestIDBytesMax || !isPrintable(ids[0]) {
-			return false
-		}
-		c.requestID = ids[0]
-		delete(md, requestid.Header)
+	c.text = callwire.CallText(takeSingle(md, requestid.Header), takeSingle(md, extension.PositionHeader))
+	if len(c.text) > callwire.CallTextBytesMax || md[requestid.Header] != nil { // a server finds the ID among several only in a unary call
+		return false
 	}
 	names := make([]string, 0, callwire.HeadersMax)
 	for name := range md {
@@ -123,6 +121,16 @@ func (c *call) encodeMethod(ctx context.Context, path string, more metadata.MD) 
 	}
 	c.method = callwire.Method{Path: path, Headers: string(encoded)}
 	return count <= callwire.HeadersMax && len(path)+len(encoded) <= callwire.MethodBytesMax
+}
+
+// takeSingle removes a header and returns its value, if it has only one, which is printable and not empty.
+func takeSingle(md metadata.MD, name string) string {
+	values := md[name]
+	if len(values) != 1 || values[0] == "" || !isPrintable(values[0]) {
+		return ""
+	}
+	delete(md, name)
+	return values[0]
 }
 
 // isPlainName reports whether gRPC would send a header of that name as it is.

@@ -26,6 +26,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/callstream"
 	"github.com/kvorum/kvorum/internal/protocol/callwire"
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 	"github.com/kvorum/kvorum/internal/transport/rpc"
 )
@@ -145,7 +146,8 @@ func TestStream_HasTheResultsOfUnaryCalls(t *testing.T) {
 			}
 			return echo(ctx, r)
 		})
-		ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), "a", "1", "a", "2", requestid.Header, "id"), time.Minute)
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "a", "1", "a", "2", requestid.Header, "id", extension.PositionHeader, "1-2")
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		describe := func(r *pb.SimpleRequest, invoke func(in, out any, o ...grpc.CallOption) error) string {
 			var header, trailer metadata.MD
@@ -186,6 +188,8 @@ func TestStream_LeavesUnusualCallsToGRPC(t *testing.T) {
 		}
 		r, err := p.call(t.Context(), &pb.SimpleRequest{Payload: &pb.Payload{Body: make([]byte, callwire.RequestBytesMax)}})
 		check("large request", r, err)
+		r, err = p.call(metadata.AppendToOutgoingContext(t.Context(), requestid.Header, "", requestid.Header, "id"), new(pb.SimpleRequest))
+		check("two request IDs", r, err)
 		r, err = p.call(t.Context(), new(pb.SimpleRequest), grpc.UseCompressor("gzip"))
 		check("compression", r, err)
 		check("unknown method", nil, p.Invoke(t.Context(), "/a/b", nil, new(pb.Empty), new(pb.Empty)))
@@ -257,6 +261,29 @@ func TestStream_HonorsDeadlinesWhileItCannotSend(t *testing.T) {
 			t.Errorf("a call that was never sent: %v", err)
 		}
 		close(p.thaw)
+	})
+}
+
+// Each of these calls is the only open one, so its caller would send it if the earlier ones had been read.
+func TestStream_HonorsTheDeadlinesOfConsecutiveCallsWhileItCannotSend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := connect(t, echo)
+		large := &pb.SimpleRequest{Payload: &pb.Payload{Body: make([]byte, 10_000)}}
+		if _, err := p.call(t.Context(), large); err != nil {
+			t.Fatal(err)
+		}
+		p.frozen.Store(true)
+		defer close(p.thaw)
+		for i := range 100 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			result := p.start(ctx, large)
+			select {
+			case <-result:
+			case <-time.After(2 * time.Second):
+				t.Errorf("call %d has outlasted its deadline", i)
+			}
+			cancel()
+		}
 	})
 }
 

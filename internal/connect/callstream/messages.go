@@ -84,7 +84,7 @@ func (s *Stream) sendNextLocked() {
 
 // packBytes is the size beyond which a message may have no room for another call and its method.
 const packBytes = callwire.MessageBytesMax -
-	(2*callwire.OverheadMax + callwire.MethodBytesMax + callwire.RequestIDBytesMax + callwire.RequestBytesMax)
+	(2*callwire.OverheadMax + callwire.MethodBytesMax + callwire.CallTextBytesMax + callwire.RequestBytesMax)
 
 // pack appends the records of the next message.
 func (s *Stream) pack(message []byte, table *callwire.Table) []byte {
@@ -98,7 +98,7 @@ func (s *Stream) pack(message []byte, table *callwire.Table) []byte {
 	now, taken := time.Now(), 0
 	for ; taken < len(s.mu.queue) && len(message) <= packBytes; taken++ {
 		c := s.mu.queue[taken]
-		r := callwire.Record{Kind: callwire.Call, Call: c.number, Text: []byte(c.requestID), Body: c.request}
+		r := callwire.Record{Kind: callwire.Call, Call: c.number, Text: c.text, Body: c.request}
 		if !c.deadline.IsZero() {
 			r.Timeout = c.deadline.Sub(now)
 		}

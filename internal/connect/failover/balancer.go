@@ -172,7 +172,10 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 	use := func(e *Endpoint) (*link, error) {
 		c.link = b.mu.routes[e.Address].current
 		e.useLinkLocked(c.link)
-		c.link.hurryLocked() // for the next call
+		if c.link.waits { // the error of its last attempt is outdated
+			c.link.unusable = balancer.ErrNoSubConnAvailable
+			c.link.hurryLocked()
+		}
 		return c.link, c.link.unusable
 	}
 	switch {

@@ -122,7 +122,7 @@ func TestReconnecting_IsNotChargedWithoutASpare(t *testing.T) {
 		}
 		c.failures(get)
 		c.members[0].server.Stop()
-		time.Sleep(time.Minute)
+		time.Sleep(10 * time.Minute)
 		if delay := c.pool.Budget().Spend(heartbeat.DelayMax); delay > 0 || c.dials.Load() < 20 {
 			t.Errorf("after %d attempts to connect, a repetition waits %v", c.dials.Load(), delay)
 		}

@@ -105,20 +105,20 @@ func (l *link) update(s balancer.SubConnState) {
 
 // reconnectLocked connects a current link that has lost its connection, or has waited after a failed attempt.
 //
-// A failed attempt costs a client as much as a heartbeat, and a dead member may stay dead for hours. So further attempts are as rare as
-// the members' interval allows, which also spreads the handshakes at a member that returns. The link does not wait if no other one is
+// A failed attempt costs a client as much as a heartbeat, and a dead member may stay dead for hours. So the attempts are as rare as the
+// members' interval suggests, which also spreads the handshakes at a member that returns. The link does not wait if no other one is
 // ready (links.publishLocked), or if a probe or another pinned call needs it (links.chooseLocked).
 func (l *link) reconnectLocked() {
 	p := l.route.links.pool.Load()
 	if l.unusable == nil {
 		l.unusable = balancer.ErrNoSubConnAvailable
 	}
-	if p == nil || l.unusable == balancer.ErrNoSubConnAvailable {
+	if p == nil || p.budget.Interval() == 0 {
 		l.conn.Connect()
 		return
 	}
 	l.waits = true
-	l.route.timer = time.AfterFunc(rand.N(p.budget.Interval().Patience()+1), l.conn.Connect)
+	l.route.timer = time.AfterFunc(rand.N(p.budget.Interval().Patience()), l.conn.Connect)
 }
 
 // hurryLocked ends the wait of reconnectLocked.

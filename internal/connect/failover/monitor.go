@@ -38,6 +38,11 @@ func (p *Pool) monitorLocked(e *Endpoint) {
 func (p *Pool) monitor(e *Endpoint) {
 	for wait := probeDelay; wait == 0 || pause.For(p.ctx, wait); {
 		p.mu.Lock()
+		if len(e.pending) > 0 && !time.Now().Before(p.nextProbeLocked(e)) {
+			p.mu.Unlock()
+			pause.Yield()
+			p.mu.Lock()
+		}
 		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
 		e.monitored, e.suspected = busy, e.suspected && early > 0
 		p.mu.Unlock()

@@ -251,14 +251,45 @@ func TestSlowWrites_ReplaceProbesAndStillLeaveAFrozenMemberInASecond(t *testing.
 		c.reportLineage()
 		_, before := c.received()
 		failed := c.failures(put)
-		// In these nine seconds, the pool renews its position twice at each member.
-		if _, probes := c.received(); failed > 0 || probes-before > 2*3+1 {
+		// In these nine seconds, the pool renews its position twice at the leader.
+		if _, probes := c.received(); failed > 0 || probes-before > 2+1 {
 			t.Errorf("%d failures and %d probes", failed, probes-before)
 		}
 		c.members[0].frozen.Store(true)
 		began := time.Now()
 		if err := c.putOnce(); err != nil || time.Since(began) > 1400*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestQuickWrites_ReplaceProbesOnlyAmongSlowOnes(t *testing.T) {
+	var e evidence
+	now := time.Now()
+	counts := func(after, took time.Duration) bool {
+		now = now.Add(after + took)
+		e.recordCommit(now.Add(-took), now)
+		return e.lastSignFor(now).Equal(now)
+	}
+	const quick, slow = probeDelay / 2, 2 * probeDelay
+	if got := [...]bool{counts(0, quick), counts(0, slow), counts(0, quick), counts(slowMemory, quick)}; got != [...]bool{false, true, true, false} {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestWrite_FindsANewLeaderWhileItRenewsThePosition(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.members[0].leads.Store(true)
+		c.reportLineage()
+		c.members[0].leads.Store(false)
+		c.members[2].leads.Store(true)
+		for range 10 {
+			time.Sleep(positionInterval / 3)
+			_ = c.putOnce()
+		}
+		before := c.members[2].calls.Load()
+		if failed := c.failures(put); failed > 0 || c.members[2].calls.Load()-before != 30 {
+			t.Errorf("%d failures, and %d writes at the new leader", failed, c.members[2].calls.Load()-before)
 		}
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // A probe asks the store for its revision. It is the client's heartbeat if the server offers that. Otherwise, and if the
@@ -137,9 +138,14 @@ func (fd *feed) ask(
 	hasRead := make(chan struct{})
 	fallBack := func() {
 		defer close(hasRead)
-		at, err = read(ctx)
+		if err = ctx.Err(); err == nil {
+			at, err = read(ctx)
+		}
 	}
-	missed := time.AfterFunc(fd.store.Budget.Interval().Fallback(ttl), fallBack)
+	missed := time.AfterFunc(fd.store.Budget.Interval().Fallback(ttl), func() {
+		pause.Yield()
+		fallBack()
+	})
 	var r *heartbeatpb.Response
 	select {
 	case r = <-response:

@@ -17,6 +17,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"strings"
 	"time"
 )
 
@@ -29,12 +30,12 @@ const DirectMark = 16<<20 - 0x6b76
 
 // Limits of a client's messages. A call that exceeds one of them is sent as a unary call.
 const (
-	MessageBytesMax   = 48 << 10
-	RequestBytesMax   = 16 << 10
-	RequestIDBytesMax = 256
-	MethodBytesMax    = 4 << 10 // of the path and the encoded headers together
-	HeadersMax        = 32
-	MethodsMax        = 64 // entries of the table
+	MessageBytesMax  = 48 << 10
+	RequestBytesMax  = 16 << 10
+	CallTextBytesMax = 256
+	MethodBytesMax   = 4 << 10 // of the path and the encoded headers together
+	HeadersMax       = 32
+	MethodsMax       = 64 // entries of the table
 )
 
 // Kind is the type of a record.
@@ -44,7 +45,7 @@ type Kind byte
 const (
 	// Define sets entry Value of the table of methods. Text is the path, and Body has the headers.
 	Define Kind = 1 + iota
-	// Call starts a call of the method in entry Value. Text is the request ID, if there is one, and Body is the request.
+	// Call starts a call of the method in entry Value. Text is the result of CallText, and Body is the request.
 	Call
 	// Cancel ends a call. The server sends no further records for it.
 	Cancel
@@ -61,6 +62,22 @@ const (
 	// Refuse ends a call that the server has not started.
 	Refuse
 )
+
+// CallText encodes the two headers that differ between the calls of a method: the request ID and the position. Either may be empty, and
+// neither may contain a line feed.
+func CallText(requestID, position string) []byte {
+	text := append(make([]byte, 0, len(requestID)+1+len(position)), requestID...)
+	if position != "" {
+		text = append(append(text, '\n'), position...)
+	}
+	return text
+}
+
+// ParseCallText is the inverse of CallText.
+func ParseCallText(text []byte) (requestID, position string) {
+	requestID, position, _ = strings.Cut(string(text), "\n")
+	return requestID, position
+}
 
 // DetailsTrailer has the encoded status of a call, if that has details.
 const DetailsTrailer = "grpc-status-details-bin"
@@ -117,7 +134,7 @@ func (r *Record) isWithinLimits() bool {
 	case Define:
 		return r.Value < MethodsMax && len(r.Text)+len(r.Body) <= MethodBytesMax
 	case Call:
-		return r.Value < MethodsMax && len(r.Text) <= RequestIDBytesMax && len(r.Body) <= RequestBytesMax
+		return r.Value < MethodsMax && len(r.Text) <= CallTextBytesMax && len(r.Body) <= RequestBytesMax
 	}
 	return true
 }

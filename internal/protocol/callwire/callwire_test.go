@@ -33,7 +33,7 @@ func TestNext_RejectsRecordsBeyondTheLimits(t *testing.T) {
 		"method":         {Kind: callwire.Define, Text: []byte("/"), Body: make([]byte, callwire.MethodBytesMax)},
 		"entry of call":  {Kind: callwire.Call, Value: callwire.MethodsMax},
 		"request":        {Kind: callwire.Call, Body: make([]byte, callwire.RequestBytesMax+1)},
-		"request ID":     {Kind: callwire.Call, Text: make([]byte, callwire.RequestIDBytesMax+1)},
+		"request ID":     {Kind: callwire.Call, Text: make([]byte, callwire.CallTextBytesMax+1)},
 		"negative delay": {Kind: callwire.Call, Timeout: -1},
 	} {
 		if _, _, err := callwire.Next(r.Append(nil)); err == nil {

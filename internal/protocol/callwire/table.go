@@ -1,6 +1,6 @@
 package callwire
 
-// Method is a path with the headers of a call, other than its timeout and request ID.
+// Method is a path with the headers of a call, other than its timeout, request ID and position.
 type Method struct {
 	Path    string
 	Headers string // encoded by AppendField

@@ -3,6 +3,7 @@ package pause
 
 import (
 	"context"
+	"runtime"
 	"time"
 )
 
@@ -15,6 +16,18 @@ func For(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
+}
+
+// Yield lets the process catch up with its input. Call it between a timeout and the reaction to it, and then check the cause again.
+//
+// Go runs a goroutine whose timer has expired before those whose sockets are readable. So in a process that lacks processor time, timeouts
+// overtake responses that have already arrived, and the reactions delay those even more. Yield waits for several rounds of the goroutines
+// that are ready, since a request and its response each need about two. In an idle process, that takes microseconds.
+func Yield() {
+	const rounds = 6
+	for range rounds {
+		runtime.Gosched()
+	}
 }
 
 // Until calls done at once, and again after each interval until it returns true. It returns false if timeout passes or

@@ -183,17 +183,18 @@ func (k *carrier) define(r *callwire.Record) error {
 
 // start starts a call, or refuses it. The client repeats a refused call as a unary one, which gets the usual error if the reason remains.
 func (k *carrier) start(r *callwire.Record) error {
-	c, d, id := k.stream.c, k.methods[r.Value], string(r.Text)
+	c, d := k.stream.c, k.methods[r.Value]
+	id, position := callwire.ParseCallText(r.Text)
 	switch {
 	case k.calls[r.Call] != nil, d == nil && !k.draining:
 		return k.reject()
 	case k.draining, k.unsent() >= unsentMax, d.method == nil, !c.mayOpen(d.urgent),
-		len(r.Body) > c.options.ReceiveBytesMax, !httpguts.ValidHeaderFieldValue(id):
+		len(r.Body) > c.options.ReceiveBytesMax, !httpguts.ValidHeaderFieldValue(id), !httpguts.ValidHeaderFieldValue(position):
 		k.add(&callwire.Record{Kind: callwire.Refuse, Call: r.Call})
 		return c.uselessFrame()
 	}
 	s := &stream{
-		c: c, id: r.Call, path: d.path, method: d.method, head: d.head, requestID: id, urgent: d.urgent,
+		c: c, id: r.Call, path: d.path, method: d.method, head: d.head, requestID: id, position: position, urgent: d.urgent,
 		carrier: k, defined: d, receivedAll: true,
 	}
 	if r.Timeout > 0 {

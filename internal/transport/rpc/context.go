@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	"github.com/kvorum/kvorum/internal/protocol/extension"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
 )
 
@@ -146,23 +147,38 @@ func (s *stream) Value(key any) any {
 
 // metadata returns the header fields of the call. The caller must not change them.
 func (s *stream) metadata() metadata.MD {
-	if s.requestID == "" {
+	if s.requestID == "" && s.position == "" {
 		return s.head.md
 	}
 	if md := s.withID.Load(); md != nil {
 		return *md
 	}
 	md := maps.Clone(s.head.md)
-	md[requestid.Header] = append([]string{s.requestID}, md[requestid.Header]...)
+	for _, name := range [...]string{requestid.Header, extension.PositionHeader} {
+		if value := s.ownHeader(name); value != "" {
+			md[name] = append([]string{value}, md[name]...)
+		}
+	}
 	s.withID.Store(&md)
 	return md
+}
+
+// ownHeader returns the value of a header field that the call does not share with others in its head, or "".
+func (s *stream) ownHeader(name string) string {
+	switch name {
+	case requestid.Header:
+		return s.requestID
+	case extension.PositionHeader:
+		return s.position
+	}
+	return ""
 }
 
 // Header returns the first value of a header field of the call. name is in lower case.
 // It copies the metadata, once for each call, only if ctx is derived from the context of a call with a request ID.
 func Header(ctx context.Context, name string) (value string, said bool) {
-	if s, ok := ctx.(*stream); ok && s.requestID != "" && name == requestid.Header {
-		return s.requestID, true
+	if s, ok := ctx.(*stream); ok && s.ownHeader(name) != "" {
+		return s.ownHeader(name), true
 	}
 	if values := headerValues(ctx, name); len(values) > 0 {
 		return values[0], true
@@ -180,7 +196,7 @@ func LastHeader(ctx context.Context, name string) string {
 	return values[len(values)-1]
 }
 
-// headerValues returns the values of a header field other than the request ID. The caller must not change them.
+// headerValues returns the values of a header field other than those of ownHeader. The caller must not change them.
 func headerValues(ctx context.Context, name string) []string {
 	if s, ok := ctx.(*stream); ok {
 		return s.head.md[name]

@@ -83,7 +83,7 @@ func (c *conn) isUrgent(path string, h *head) bool {
 // openBytes is the charge of an open call without its messages.
 func (s *stream) openBytes() int {
 	if s.method.unary != nil {
-		return unaryCallBytes + s.head.bytes + len(s.requestID)
+		return unaryCallBytes + s.head.bytes + len(s.requestID) + len(s.position)
 	}
 	return streamCallBytes + s.head.bytes + len(s.requestID) + s.handlerBytes
 }

@@ -19,6 +19,7 @@ type stream struct {
 	method    *method
 	head      *head
 	requestID string
+	position  string    // of a carried call; otherwise it is in head
 	deadline  time.Time // zero: none
 	urgent    bool      // see Options.UrgentMethods
 

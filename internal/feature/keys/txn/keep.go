@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // uncheckedMax is the number of periods for which Keep renews the leases of a holding without having its keys checked.
@@ -91,6 +92,10 @@ func (k *Keeper) await(
 		case <-wake:
 			return
 		case <-missed.C:
+			pause.Yield()
+			if len(results) > 0 { // the result sets the timer again
+				continue
+			}
 			if renewal != nil {
 				k.report(heartbeat.ErrUnconfirmed)
 				continue
