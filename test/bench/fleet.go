@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	fleetGroup = "fleets"
-	freezeTime = 15 * time.Second // longer than the TTL of the machines' leases
+	fleetGroup    = "fleets"
+	expiredMetric = "etcd_debugging_server_lease_expired_total"
+	freezeTime    = 15 * time.Second // longer than the TTL of the machines' leases
 )
 
 // fleetSections measures three members with many machines. etcd always gets plain ones, which have a watch and a lease.
@@ -29,7 +30,7 @@ func fleetSections(o options) (all []*section) {
 		{name: "fleet-secure", what: "are those of fleet, with mTLS and a user", kind: "client", secure: true},
 		{name: "fleet-pollers", what: "follow, report and register over HTTP", kind: "poller"},
 		{name: "fleet-proxies", what: "are those of fleet, behind two proxies", kind: "client", proxies: 2},
-		{name: "fleet-storm", what: "start at once, and lose all members for 15 s", kind: "client", storm: true},
+		{name: "fleet-storm", what: "start at once, lose all members for 15 s, and then the leader", kind: "client", storm: true},
 	} {
 		all = append(all, &section{
 			Name: v.name, What: grouped(o.machines) + " machines that " + v.what, in: fleetGroup,
@@ -48,7 +49,7 @@ func (v fleetVariant) measure(ctx context.Context, h *target) (all []measure, _ 
 	defer f.close()
 	phases := []func(context.Context) ([]measure, error){f.start, f.idle, f.change, f.rollout}
 	if v.storm {
-		phases = []func(context.Context) ([]measure, error){f.start, f.freeze, f.idle}
+		phases = []func(context.Context) ([]measure, error){f.start, f.freeze, f.idle, f.killLeader}
 	}
 	unfinished := measure{name: "phases that did not finish", unit: failures}
 	for i, phase := range phases {
@@ -63,9 +64,9 @@ func (v fleetVariant) measure(ctx context.Context, h *target) (all []measure, _ 
 		}
 		all = append(all, measures...)
 	}
-	var expired float64
+	expired := f.expiredAtKilled
 	for _, s := range f.members() {
-		n, err := s.metric(ctx, "etcd_debugging_server_lease_expired_total")
+		n, err := s.metric(ctx, expiredMetric)
 		if err != nil {
 			return nil, err
 		}
@@ -179,7 +180,7 @@ func (f *fleet) deliver(ctx context.Context, value string) (time.Duration, error
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := time.Now()
-	err := f.target.poll(ctx, time.Second, func() error {
+	err := f.members()[0].poll(ctx, time.Second, func() error {
 		_, err := f.operator.Do(ctx, clientv3.OpPut(fleetKey, value))
 		return err
 	})
@@ -258,4 +259,24 @@ func (f *fleet) freeze(ctx context.Context) ([]measure, error) {
 		err = wait(ctx, f.target.o.step/2-took) // by default, the idle phase then ends a minute after the freeze
 	}
 	return []measure{durationMeasure("after the freeze, a change reaches all", took)}, err
+}
+
+// killLeader writes its change when an overload would have begun, since machines that fail to renew their leases add the most work.
+func (f *fleet) killLeader(ctx context.Context) (_ []measure, err error) {
+	lead, err := leader(ctx, f.members())
+	if err != nil {
+		return nil, err
+	}
+	if f.expiredAtKilled, err = lead.metric(ctx, expiredMetric); err != nil {
+		return nil, err
+	}
+	f.killed = lead
+	if _, err := lead.stop(syscall.SIGKILL); err != nil {
+		return nil, err
+	}
+	if err := wait(ctx, freezeTime); err != nil {
+		return nil, err
+	}
+	took, err := f.deliver(ctx, "elected")
+	return []measure{durationMeasure("15 s after the leader's death, a change reaches all", took)}, err
 }

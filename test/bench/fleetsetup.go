@@ -43,6 +43,9 @@ type fleet struct {
 	machines []*server // each plays up to processMachines
 	dir      string
 	launch   func(first int) error // starts the process whose first machine has a number
+
+	killed          *server // a member; may be nil
+	expiredAtKilled float64 // the leases that it had expired
 }
 
 // startFleet prepares the cluster and the proxies for the machines. The caller must call close.
@@ -135,7 +138,10 @@ func (s *server) addCertificateUser(ctx context.Context) error {
 	return err
 }
 
-func (f *fleet) members() []*server { return f.target.members() }
+// members returns those that are running.
+func (f *fleet) members() []*server {
+	return slices.DeleteFunc(f.target.members(), func(s *server) bool { return s == f.killed })
+}
 
 func urlsOf(servers []*server) (all []string) {
 	for _, s := range servers {

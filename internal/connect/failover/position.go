@@ -53,8 +53,9 @@ func (p *Pool) PositionWithin(ctx context.Context, limit time.Duration) requesti
 		known, leader := &p.mu.position, p.leaderLocked()
 		isDoubtful := func(e *Endpoint) bool { return p.stateLocked(e) > quiet }
 		known.asked = time.Now()
+		tooOld := max(positionAgeMax, ageMax+positionInterval) // a busy client renews it before then
 		switch {
-		case age > unsupportedAgeMax, known.History != 0 && age > positionAgeMax && time.Since(known.reported) > positionAgeMax:
+		case age > unsupportedAgeMax, known.History != 0 && age > tooOld && time.Since(known.reported) > tooOld:
 			known.required = known.asked
 			p.probeAllLocked()
 		case leader != nil && !slices.ContainsFunc(p.mu.endpoints, isDoubtful):

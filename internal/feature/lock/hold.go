@@ -29,6 +29,7 @@ type Held struct {
 
 	spares    *Spares
 	requested time.Duration // the TTL of the request
+	took      time.Duration // to acquire the lock
 	described bool
 	reusable  bool // Release may leave the lease to spares
 
@@ -38,6 +39,7 @@ type Held struct {
 
 // Hold acquires a lock, and renews it until Release. ctx limits only the wait.
 func Hold(ctx context.Context, s kvstore.Store, r Request) (*Held, error) {
+	began := time.Now()
 	spare, frequent := r.Spares.take(r.TTL)
 	c := newContender(s, r)
 	c.spare = spare
@@ -49,7 +51,10 @@ func Hold(ctx context.Context, s kvstore.Store, r Request) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Held{Grant: g, store: s, spares: r.Spares, requested: r.TTL, described: c.described, reusable: frequent && !c.uncertain}
+	h := &Held{
+		Grant: g, store: s, spares: r.Spares, requested: r.TTL, took: time.Since(began),
+		described: c.described, reusable: frequent && !c.uncertain,
+	}
 	h.Tenure = tenure.Keep(g.TTL, g.Renewed, h.renew, h.watch)
 	return h, nil
 }
@@ -99,7 +104,8 @@ func (h *Held) Release(ctx context.Context) error {
 		timeout = time.Second // the cluster is probably out of reach
 	}
 	h.Close()
-	if h.reusable && h.Err() == nil && time.Since(h.Renewed) < h.fresh() {
+	// A renewal costs more than a spare saves. So the lease must stay fresh during this call and that of the next lock.
+	if h.reusable && h.Err() == nil && time.Since(h.Renewed)+2*h.took < h.fresh() {
 		h.reusable = false
 		began := time.Now()
 		if h.isSpare = h.leave(ctx, timeout) && h.spares.keep(h.Grant, h.requested); h.isSpare {

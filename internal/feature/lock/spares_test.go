@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,6 +67,28 @@ func TestSpares_RareLocksCostNoMore(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSpares_CauseNoRenewalsAtASlowStore(t *testing.T) {
+	for _, latency := range []time.Duration{30 * time.Millisecond, 110 * time.Millisecond, 300 * time.Millisecond} {
+		withStore(t, func(t *testing.T, s *memstore.Store) {
+			var calls atomic.Int64
+			client := s.Client(func(c memstore.Call) error {
+				calls.Add(1)
+				time.Sleep(latency)
+				return c.Execute()
+			})
+			r := Request{Name: "/l", TTL: ttl, Spares: NewSpares(client)}
+			defer r.Spares.Close()
+			const locks = 30
+			for range locks {
+				cycle(t, client, r)
+			}
+			if got := calls.Load(); got != 2*locks {
+				t.Errorf("%d locks have made %d calls of %v each", locks, got, latency)
+			}
+		})
+	}
 }
 
 func TestSpares_CloseRevokesThem(t *testing.T) {
