@@ -39,7 +39,7 @@ const (
 var fixedWindows = []grpc.DialOption{grpc.WithStaticStreamWindowSize(4 << 20), grpc.WithStaticConnWindowSize(16 << 20)}
 
 // Conn is the connections to one cluster, as one user. They log in again when the token expires, and reconnect within
-// two seconds after an outage.
+// two seconds after an outage of all members.
 type Conn struct {
 	*clientv3.Client
 
