@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -431,6 +432,26 @@ func TestConsole_Backups(t *testing.T) {
 	}
 	if status, _ := b.do("POST", "/api/v1/backups/missing/verify", ""); status != http.StatusNotFound {
 		t.Errorf("verify a missing one: %d", status)
+	}
+}
+
+func TestConsole_RestoreStepsNeedAKeyOnlyForEncryptedBackups(t *testing.T) {
+	t.Parallel()
+	key, err := age.GenerateHybridIdentity()
+	must(t, err)
+	recipients := map[bool]string{true: key.Recipient().String()}
+	for _, encrypted := range []bool{true, false} {
+		to := "--backup-to=" + t.TempDir()
+		writer := &browser{t: t, address: startServer(t, "http", to, "--backup-recipients="+recipients[encrypted])}
+		wait.For(t, "the first backup", func() bool { return len(lines(writer.get("backups"), "backups", "id")) > 0 })
+
+		// A member of another cluster lists these backups, but adds none.
+		other := &browser{t: t, address: startServer(t, "http", to, "--backup-recipients="+recipients[!encrypted])}
+		for _, path := range []string{"backups/steps", "backups/steps?revision=1"} {
+			if steps := fmt.Sprint(other.get(path)); strings.Contains(steps, "--identity") != encrypted {
+				t.Errorf("%s with encrypted=%t: %s", path, encrypted, steps)
+			}
+		}
 	}
 }
 

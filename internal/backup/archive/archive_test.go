@@ -473,3 +473,19 @@ func TestRedacted(t *testing.T) {
 		}
 	}
 }
+
+func TestContent_NeedsIdentityIfARestoreReadsAnEncryptedFile(t *testing.T) {
+	file := func(revision int64, encrypted bool) Backup {
+		return Backup{Time: time.Unix(revision, 0), Revision: revision, Encrypted: encrypted}
+	}
+	ended := Content{Backups: []Backup{file(10, true), file(20, false)}}
+	begun := Content{Backups: []Backup{file(10, false)}, Changes: []Backup{file(20, true)}}
+	for revision, want := range map[int64]bool{10: true, 19: true, 20: false, 0: false} {
+		if got := ended.NeedsIdentity(revision); got != want {
+			t.Errorf("revision %d, after encryption has ended: got %t", revision, got)
+		}
+		if !begun.NeedsIdentity(revision) {
+			t.Errorf("revision %d needs no key, although the newest users are encrypted", revision)
+		}
+	}
+}

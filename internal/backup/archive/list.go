@@ -267,6 +267,18 @@ func (c Content) Latest() Backup {
 	return b
 }
 
+// NeedsIdentity reports whether the restore of a revision, or of the newest state if that is 0, may read an encrypted file. A restore
+// reads its backup and the changes that continue it, and takes the users from the newest file.
+func (c Content) NeedsIdentity(revision int64) bool {
+	var base Backup
+	for _, b := range c.Backups {
+		if revision == 0 || b.Revision <= revision {
+			base = b
+		}
+	}
+	return slices.ContainsFunc(slices.Concat(c.Backups, c.Changes), func(b Backup) bool { return b.Encrypted && byAge(b, base) >= 0 })
+}
+
 // HighestRevision returns the highest revision of all backups and changes.
 func (c Content) HighestRevision() (highest int64) {
 	for _, b := range slices.Concat(c.Backups, c.Changes) {

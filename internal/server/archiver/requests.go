@@ -29,8 +29,15 @@ func (b Backups) Location() string { return archive.Redacted(b.o.Location) }
 // Interval returns the time between two backups.
 func (b Backups) Interval() time.Duration { return b.o.Interval }
 
-// Encrypts reports whether this member encrypts its backups.
-func (b Backups) Encrypts() bool { return b.o.Archive.Encrypts() }
+// NeedsIdentity reports whether the restore of a revision, or of the newest state if that is 0, needs a private key. Operators need
+// the steps of a restore even if this member cannot list any backup, so its own setting then decides.
+func (b Backups) NeedsIdentity(ctx context.Context, revision int64) bool {
+	all, err := b.o.Archive.List(ctx)
+	if err != nil || len(all.Backups) == 0 {
+		return b.o.Archive.Encrypts()
+	}
+	return all.NeedsIdentity(revision)
+}
 
 // Last returns the status of backups as of when this member was last the leader. Error describes the last backup if it
 // failed, and otherwise the last attempt to save changes.

@@ -19,8 +19,8 @@ type Backups interface {
 	Location() string
 	Interval() time.Duration
 
-	// Encrypts reports whether this member encrypts its backups.
-	Encrypts() bool
+	// NeedsIdentity reports whether the restore of a revision, or of the newest state if that is 0, needs a private key.
+	NeedsIdentity(ctx context.Context, revision int64) bool
 
 	// Last returns what a member knows of the last backup since it became leader. It does not block.
 	Last() LastBackup
@@ -105,7 +105,7 @@ func (bs backupStore) restoreSteps(r *request) (*procedure.Restore, error) {
 		return nil, err
 	}
 	own, _ := bs.backend.View().Member(bs.backend.Status().Member)
-	from := procedure.Backups{Location: bs.options.Backups.Location(), Encrypted: bs.options.Backups.Encrypts()}
+	from := procedure.Backups{Location: bs.options.Backups.Location(), Encrypted: bs.options.Backups.NeedsIdentity(r.ctx, revision)}
 	steps := procedure.ToRestore(from, revision, procedure.Member{
 		Name: own.Name, PeerURLs: own.PeerURLs, OwnCA: bs.options.Machine().OwnCA,
 	})
