@@ -63,7 +63,8 @@ Prefixes match literally: /config also matches /config-old/, but /config/ does n
 
 Keys with a lease stay as they are, since running programs own them. So do keys that change
 concurrently. A TTL of the v2 API is not restored. All keys are restored at one revision, unless
-they exceed the limits of a transaction.`,
+they exceed the limits of a transaction. A restored queue loses its later delays, claims and
+deduplication IDs, although they have leases.`,
 		Example: `
 {{program}} restore-prefix /config/ --at "10 minutes ago" --dry-run
 {{program}} restore-prefix /config/ --at 1200

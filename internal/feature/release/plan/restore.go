@@ -3,6 +3,8 @@ package plan
 import (
 	"bytes"
 	"iter"
+
+	"github.com/kvorum/kvorum/internal/protocol/keyspace"
 )
 
 // Difference is a key whose versions at two revisions are not the same.
@@ -24,6 +26,9 @@ type Restored struct {
 // nil if that is the current one. Keys that had a lease at either revision are skipped: a restore would revive an
 // expired lock permanently, or delete a live one. Nor does it delete a key with a TTL.
 //
+// But it does delete the leased keys that were added to a queue. A restored queue reuses the numbers of its later jobs, so
+// their delays and claims would hold up other jobs, and their deduplication IDs would reject jobs that no longer exist.
+//
 // prefix is that of the restored folder. For keys that the user has named one by one, it is InternalPrefix.
 func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, error) {
 	changedLater := map[string]bool{}
@@ -40,6 +45,7 @@ func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, erro
 	var internal tally
 	for d, err := range undo {
 		expires := d.From.Expires || d.To.Expires
+		addedToQueue := !d.From.Exists() && keyspace.InQueues(d.Name)
 		switch {
 		case err != nil:
 			return nil, err
@@ -47,7 +53,7 @@ func Restore(prefix string, undo, later Differences, ttls TTLs) (*Restored, erro
 			internal.addIf(true, d.Name)
 		case expires && ttls == SkipTTLs:
 			p.skip(true)
-		case d.From.Lease != 0 || d.To.Lease != 0:
+		case (d.From.Lease != 0 || d.To.Lease != 0) && !addedToQueue:
 			p.skip(false)
 		case d.From.Exists() && d.To.Exists() && bytes.Equal(d.From.Value, d.To.Value):
 		case changedLater[d.Name]:
