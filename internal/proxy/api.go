@@ -49,6 +49,7 @@ func apiHandler(
 				"a proxy with --namespace does not serve this path, because the response could contain other keys"))
 			return
 		}
+		w.Header().Add("Via", route.ProxyVia)
 		member.ServeHTTP(w, r)
 	})
 	routes := router.Router{Conn: inside, Routes: own, Namespace: string(ns), Others: forward}.Handler()

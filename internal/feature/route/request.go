@@ -278,6 +278,9 @@ func (r *Request) Time(name string) (time.Time, error) {
 // RevisionHeader contains the revision of the response to a long poll, which the next one passes as since.
 const RevisionHeader = "Kvorum-Revision"
 
+// ProxyVia is in the header Via of a response that a proxy has not served itself, but has passed to a member.
+const ProxyVia = "1.1 kvorum-proxy"
+
 // WaitMax is the longest wait of a long poll.
 const WaitMax = 10 * time.Minute
 

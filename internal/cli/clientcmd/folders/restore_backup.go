@@ -5,9 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,7 +13,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 	"github.com/kvorum/kvorum/internal/system/timeparse"
 )
@@ -63,21 +59,33 @@ func (b *backupFlags) choose(cmd *cobra.Command, at string) error {
 	return nil
 }
 
-// load returns the saved keys of a prefix, or nil without --backup. Reading the backups may take many minutes, so it first checks
-// that the cluster accepts the user.
-func (b *backupFlags) load(ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string) (*cli.SavedFolder, error) {
+// admit returns the prefix to restore. Reading the backups may take many minutes, so with --backup it first checks that the cluster
+// accepts the user. As in checkReadable, the owner of the folder /app/ may call it /app.
+func (b *backupFlags) admit(ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string) (string, error) {
+	if b.options.From.Location == "" {
+		return prefix, nil
+	}
+	err := tryRead(ctx, s, prefix)
+	if folder := FolderPrefix(prefix); cli.IsDenial(err) && tryRead(ctx, s, folder) == nil {
+		cmd.PrintErrf("This user may not read all keys that begin with %q, so only the folder %q is restored.\n", prefix, folder)
+		prefix = folder
+	} else if err != nil {
+		return "", err
+	}
+	if err := checkNoNamespace(ctx, s); err != nil {
+		return "", &exit.Failure{
+			Code: exit.Error, Err: fmt.Errorf("--backup needs the full names of keys, but the endpoint may be a proxy with --namespace: %w", err),
+			Hint: "Nothing was changed. Connect to a member, and put any namespace before the prefix.",
+		}
+	}
+	return prefix, nil
+}
+
+// load returns the saved keys of a prefix, or nil without --backup.
+func (b *backupFlags) load(cmd *cobra.Command, prefix string) (*cli.SavedFolder, error) {
 	o := b.options
 	if o.From.Location == "" {
 		return nil, nil
-	}
-	if err := tryRead(ctx, s, prefix); err != nil {
-		return nil, err
-	}
-	if hasNamespace(ctx, s) {
-		return nil, &exit.Failure{
-			Code: exit.Error, Err: errors.New("--backup does not work through a proxy with --namespace, because backups have the full names of keys"),
-			Hint: "Nothing was changed. Connect to a member, and put the namespace before the prefix.",
-		}
 	}
 	progress := tty.NewProgress(cmd)
 	o.Prefix, o.Progress = prefix, progress.Set
@@ -98,13 +106,6 @@ func (b *backupFlags) load(ctx context.Context, cmd *cobra.Command, s *cli.Sessi
 	}
 	cmd.PrintErrf("The backup has revision %d, the state at %s.\n", saved.Revision, saved.Time.Local().Format(time.DateTime))
 	return &saved, nil
-}
-
-// hasNamespace reports whether the endpoint is a proxy with a namespace. Such a proxy shows that only by refusing the routes of the history.
-func hasNamespace(ctx context.Context, s *cli.Session) bool {
-	_, err := s.Request(ctx, apiclient.Request{Path: "revision", Query: url.Values{"at": {"1s"}}}, new(apiclient.Moment))
-	refusal, ok := errors.AsType[*apiclient.Error](err)
-	return ok && refusal.Status == http.StatusForbidden && strings.Contains(refusal.Message, "--namespace")
 }
 
 // planFromBackup plans to restore the saved keys of the folder that r reads. Backups may come from another cluster, so it

@@ -87,13 +87,17 @@ deduplication IDs, although they have leases.`,
 				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				saved, err := flags.backup.load(ctx, cmd, s, args[0])
+				prefix, err := flags.backup.admit(ctx, cmd, s, args[0])
 				if err != nil {
 					return err
 				}
-				result := &restored{Prefix: args[0], DryRun: flags.dryRun}
-				err = flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
-					return restorePrefix(ctx, a, cmd, s, args[0], saved, flags, result)
+				saved, err := flags.backup.load(cmd, prefix)
+				if err != nil {
+					return err
+				}
+				result := &restored{Prefix: prefix, DryRun: flags.dryRun}
+				err = flags.wait.around(ctx, cmd, s, prefix, func() (int64, error) {
+					return restorePrefix(ctx, a, cmd, s, prefix, saved, flags, result)
 				})
 				result.Machines = withOutcomes(flags.wait.awaited)
 				return err
