@@ -45,6 +45,23 @@ func TestWork_DoesNotWaitForAProcessThatKeepsTheErrorOutput(t *testing.T) {
 	w.Line("^later$")
 }
 
+func TestWork_TakesTheNextJobAtOnceAfterOneThatLeavesAProcess(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	const jobs = 10
+	u := cluster.Start(t, cluster.Options{}).User()
+	u.WithInput(strings.Repeat("job\n", jobs)).Run("enqueue q --lines")
+	began := time.Now()
+	w := u.Start("work q --drain -- sh -c", `(while test -d "$0"; do sleep 0.5; done) & echo done >&2`, t.TempDir())
+	for range jobs {
+		w.SkipTo("^done$")
+	}
+	<-w.Child.Exited()
+	if took := time.Since(began); took >= jobs*time.Second {
+		t.Errorf("%d jobs took %v", jobs, took)
+	}
+}
+
 func TestWork_OutlastsTheReaderOfItsErrorOutput(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

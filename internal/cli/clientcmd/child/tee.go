@@ -17,6 +17,10 @@ import (
 // tailBytes is how much of a command's output a Tee keeps.
 const tailBytes = 600
 
+// exitGrace is how long a Tee waits for the processes that a successful command has left, such as the filter in "2> >(tee log)". It
+// relays the output of those that run longer.
+const exitGrace = 20 * time.Millisecond
+
 // A Tee forwards the output of commands, and keeps the end of each one's. It is safe for concurrent use.
 type Tee struct {
 	guard        *Guard
@@ -48,9 +52,9 @@ func (t *Tee) Close() {
 // Open returns a pipe for one command. The pipe outlives the command, because a server that the command has started would die if it
 // were closed.
 //
-// Once the command has exited, the caller must call finish, which returns the end of the output as one line. It waits at most
-// pipeTimeout for processes that keep the pipe open. It waits for a blocked sink until ctx ends.
-func (t *Tee) Open(ctx context.Context) (pipe io.Writer, finish func() string, err error) {
+// Once the command has exited, the caller must call finish with its error. If that is not nil, finish returns the end of the output
+// as one line. It waits at most pipeTimeout for processes that keep the pipe open. It waits for a blocked sink until ctx ends.
+func (t *Tee) Open(ctx context.Context) (pipe io.Writer, finish func(failure error) string, err error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
@@ -66,10 +70,15 @@ func (t *Tee) Open(ctx context.Context) (pipe io.Writer, finish func() string, e
 			t.relay(r)
 		}
 	})
-	return w, func() string {
+	return w, func(failure error) string {
 		w.Close()
-		if _, isFile := t.output.(*os.File); !closesSoon(drained) && isFile && r.SetReadDeadline(time.Now()) == nil {
+		_, canRelay := t.output.(*os.File)
+		relaysNow := canRelay && failure == nil && !closesWithin(drained, exitGrace) && hasWriter(r)
+		if (relaysNow || !closesWithin(drained, pipeTimeout)) && canRelay && r.SetReadDeadline(time.Now()) == nil {
 			t.await(ctx, drained)
+		}
+		if failure == nil {
+			return ""
 		}
 		return end.String()
 	}, nil
@@ -80,17 +89,17 @@ func (t *Tee) await(ctx context.Context, drained <-chan struct{}) {
 	select {
 	case <-drained:
 	case <-ctx.Done():
-		if !closesSoon(drained) {
+		if !closesWithin(drained, pipeTimeout) {
 			t.isBlocked.Store(true)
 		}
 	}
 }
 
-func closesSoon(c <-chan struct{}) bool {
+func closesWithin(c <-chan struct{}, limit time.Duration) bool {
 	select {
 	case <-c:
 		return true
-	case <-time.After(pipeTimeout):
+	case <-time.After(limit):
 		return false
 	}
 }

@@ -141,7 +141,7 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 		return worker.Result{Failure: err, Fatal: &exit.Failure{Code: exit.Error, Err: err}}
 	}
 	r := w.supervise(ctx, j, claim, signals, stderr)
-	r.Output = finish()
+	r.Output = finish(r.Failure)
 	return r
 }
 

@@ -60,7 +60,7 @@ func (s *shell) spawn(ctx context.Context, command string) (err error) {
 	if s.tee == nil {
 		s.tee = child.NewTee(&s.guard, s.output, logging.Buffered(s.output), s.logf)
 	}
-	output, finish := s.output, func() string { return "" }
+	output, finish := s.output, func(error) string { return "" }
 	if s.capture {
 		if output, finish, err = s.tee.Open(ctx); err != nil {
 			return err
@@ -71,7 +71,7 @@ func (s *shell) spawn(ctx context.Context, command string) (err error) {
 	err = s.guard.Run(ctx, child.Command{
 		Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output, KeepDaemons: true,
 	})
-	if tail := finish(); err != nil && tail != "" {
+	if tail := finish(err); tail != "" {
 		return fmt.Errorf("%w: %s", err, tail)
 	}
 	return err
