@@ -138,7 +138,7 @@ func Open(o Options) (*Archive, error) {
 // time is rounded up to a millisecond, so that the backup contains nothing newer.
 func (a *Archive) Save(ctx context.Context, b Backup, write func(io.Writer) error) (_ Backup, err error) {
 	b.Time = roundUp(b.Time)
-	b.Encrypted = len(a.recipients) > 0
+	b.Encrypted = a.Encrypts()
 	b.Size, err = a.saveFile(ctx, b, func(to io.Writer) error { return a.encode(to, write) })
 	return b, err
 }
@@ -217,7 +217,7 @@ func copyFile(ctx context.Context, s store, name string, to io.Writer) (int64, e
 // encode compresses and encrypts what write writes.
 func (a *Archive) encode(to io.Writer, write func(io.Writer) error) error {
 	var encrypted io.WriteCloser
-	if len(a.recipients) > 0 {
+	if a.Encrypts() {
 		var err error
 		if encrypted, err = age.Encrypt(to, a.recipients...); err != nil {
 			return err

@@ -239,7 +239,7 @@ func (a *Archive) Encrypts() bool { return len(a.recipients) > 0 }
 // content are encrypted.
 func (a *Archive) CheckEncryption(c Content) error {
 	newest, _ := c.Newest(time.Time{})
-	if len(a.recipients) == 0 && (newest.Encrypted || c.newestFile().Encrypted) {
+	if !a.Encrypts() && (newest.Encrypted || c.newestFile().Encrypted) {
 		return ErrEncrypted
 	}
 	return nil

@@ -141,7 +141,7 @@ func (c *cutter) finish() error {
 func (a *Archive) SavePieces(ctx context.Context, b Backup, file *etcdfile.Writer) (_ Backup, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, savingMax, fmt.Errorf("it took more than %v; the next attempt continues", savingMax))
 	defer cancel()
-	b.Time, b.Encrypted, b.Pieces, b.Size = roundUp(b.Time), len(a.recipients) > 0, true, 0
+	b.Time, b.Encrypted, b.Pieces, b.Size = roundUp(b.Time), a.Encrypts(), true, 0
 	begun := b
 	defer func() {
 		if ctx.Err() != nil {
@@ -243,7 +243,7 @@ func (a *Archive) addPieces(ctx context.Context, b *Backup, file *etcdfile.Write
 
 func (a *Archive) encodePiece(id string, content []byte) (piece, []byte, error) {
 	p := piece{time: time.Now(), content: id, suffix: pieceSuffix}
-	if len(a.recipients) > 0 {
+	if a.Encrypts() {
 		p.suffix += encryptedSuffix
 	}
 	var stored bytes.Buffer
