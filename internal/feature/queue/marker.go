@@ -9,9 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
@@ -29,7 +27,7 @@ import (
 // retention restarts with each leader.
 const requestKeyTTL = 3 * requestid.Retention
 
-var errTooLate = status.Error(codes.Code(fault.AttemptTooOld.Code), fault.AttemptTooOld.Text)
+var errTooLate = withCode(fault.AttemptTooOld)
 
 // identityOf returns the job by which the repetition of a request is recognized. During an upgrade, two attempts of an HTTP request
 // may reach hosts that fill in different defaults. So the default number of attempts counts as the same number in all versions.

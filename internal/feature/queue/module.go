@@ -89,7 +89,6 @@ func (m *Module) Run(ctx context.Context) {
 	var ending sync.WaitGroup
 	defer ending.Wait()
 	ending.Go(func() { m.superviseDelays(ctx) })
-	ending.Go(func() { m.wakeIfSuperseded(ctx) })
 	var warned time.Time
 	list := func(ctx context.Context) (Listing, error) { return List(ctx, m.host.Store, metricQueuesMax) }
 	txn.Poll(ctx, m.host, Prefix, list, func(l Listing) {

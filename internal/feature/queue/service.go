@@ -84,6 +84,9 @@ type Service struct {
 // LacksService reports whether a call must do without the service, for example because it has reached etcd.
 func LacksService(err error) bool { return status.Code(err) == codes.Unimplemented }
 
+// withCode adds the gRPC code to a fault.
+func withCode(f *fault.Fault) error { return status.Error(codes.Code(f.Code), f.Text) }
+
 var (
 	errOtherRecord   = status.Error(codes.Unimplemented, "kvorum: the request ID has the record of another kind of request")
 	errUnknownOption = status.Error(codes.Unimplemented, "kvorum: the request has an option that this version does not know: upgrade the server")

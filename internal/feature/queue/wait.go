@@ -7,15 +7,12 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/kvstore"
 	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/queue/queueplan"
 	"github.com/kvorum/kvorum/internal/feature/route"
 	"github.com/kvorum/kvorum/internal/protocol/fault"
-	"github.com/kvorum/kvorum/internal/system/pause"
 	"github.com/kvorum/kvorum/internal/system/wake"
 )
 
@@ -35,7 +32,7 @@ type waitingRoom struct {
 }
 
 // errSuperseded is the error of any write at a cluster that a standby has replaced.
-var errSuperseded = status.Error(codes.Code(fault.Corrupt.Code), fault.Corrupt.Text)
+var errSuperseded = withCode(fault.Corrupt)
 
 type waiter struct{ arrived, deadline time.Time }
 
@@ -105,17 +102,12 @@ func (q *queue) reserveRound(untilWoken context.Context, workers []*waitCall) []
 
 func (m *Module) isSuperseded() bool { return m.member != nil && m.member.IsSuperseded() }
 
-// wakeIfSuperseded starts a round in each room while the member's cluster is superseded, until ctx ends. No event reports that state.
-func (m *Module) wakeIfSuperseded(ctx context.Context) {
-	for m.member != nil && pause.For(ctx, epochInterval) {
-		if !m.isSuperseded() {
-			continue
-		}
-		m.mu.Lock()
-		for _, q := range m.mu.queues {
-			q.waiting.line.wake()
-		}
-		m.mu.Unlock()
+// WakeWorkers starts a round in each waiting room. At a superseded cluster, that round ends the waiting takes.
+func (m *Module) WakeWorkers() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, q := range m.mu.queues {
+		q.waiting.line.wake()
 	}
 }
 

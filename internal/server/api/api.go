@@ -285,7 +285,7 @@ func (a *API) Run(ctx context.Context) {
 	wg.Go(func() { a.gate.Open.EndWithdrawn(ctx) })
 	wg.Go(func() { a.gate.IDs.Run(ctx) })
 	wg.Go(func() { a.endStaleCalls(ctx) })
-	wg.Go(func() { a.endSupersededWatches(ctx) })
+	wg.Go(func() { a.endSupersededWaits(ctx) })
 	wg.Go(func() { a.collectTokenUses(ctx) })
 	a.console.Run(ctx)
 	wg.Wait()

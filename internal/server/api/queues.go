@@ -59,13 +59,18 @@ func (m queueMember) MayHaveParts(ctx context.Context, count int) bool {
 	return m.writes.MayHaveParts(ctx, count)
 }
 
+// barrier waits until a read is linearizable, at most for the request timeout.
+func (m queueMember) barrier(ctx context.Context) error {
+	ctx, cancel := m.gate.Limited(ctx)
+	defer cancel()
+	return m.backend.Barrier(ctx)
+}
+
 // historyStep is the number of revisions that Records reads between two checks of its context.
 const historyStep = 10_000
 
 func (m queueMember) Records(ctx context.Context, k queueplan.Keys, after int64, visit func(key string, value []byte) bool) error {
-	limited, cancel := m.gate.Limited(ctx)
-	defer cancel()
-	if err := m.backend.Barrier(limited); err != nil {
+	if err := m.barrier(ctx); err != nil {
 		return err
 	}
 	view, jobs := m.backend.View(), k.Count(queueplan.Jobs)
@@ -112,9 +117,7 @@ func (m queueMember) LeaseEpoch() queue.LeaseEpoch {
 func (m queueMember) IsSuperseded() bool { return m.gate.Admission.Superseded() }
 
 func (m queueMember) EmptyLeases(ctx context.Context) (iter.Seq[int64], error) {
-	ctx, cancel := m.gate.Limited(ctx)
-	defer cancel()
-	if err := m.backend.Barrier(ctx); err != nil {
+	if err := m.barrier(ctx); err != nil {
 		return nil, err
 	}
 	return func(yield func(int64) bool) {
@@ -128,9 +131,7 @@ func (m queueMember) EmptyLeases(ctx context.Context) (iter.Seq[int64], error) {
 }
 
 func (m queueMember) LeasedKeys(ctx context.Context) (iter.Seq[string], error) {
-	ctx, cancel := m.gate.Limited(ctx)
-	defer cancel()
-	if err := m.backend.Barrier(ctx); err != nil {
+	if err := m.barrier(ctx); err != nil {
 		return nil, err
 	}
 	view := m.backend.View()
