@@ -14,7 +14,7 @@ import (
 )
 
 func TestBackups_AreEncryptedInABucket(t *testing.T) {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -172,7 +172,7 @@ func (u *upgrade) awaitAllWorkers() {
 	holder.Stop()
 }
 
-// hold returns a command that has acquired a lock. It ends by itself if it loses the lock.
+// hold returns a command that has acquired a lock. The command exits if it loses the lock.
 func (u *upgrade) hold(name string) *cluster.Command {
 	holder := u.app.Start("lock --ttl 60", name)
 	holder.SkipTo("^" + name + "/")
