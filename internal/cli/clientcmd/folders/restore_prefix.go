@@ -63,7 +63,8 @@ Prefixes match literally: /config also matches /config-old/, but /config/ does n
 
 Keys with a lease stay as they are, since running programs own them. So do keys that change
 concurrently. A TTL of the v2 API is not restored. All keys are restored at one revision, unless
-they exceed the limits of a transaction.`,
+they exceed the limits of a transaction. A restored queue loses its later delays, claims and
+deduplication IDs, although they have leases.`,
 		Example: `
 {{program}} restore-prefix /config/ --at "10 minutes ago" --dry-run
 {{program}} restore-prefix /config/ --at 1200
@@ -86,13 +87,17 @@ they exceed the limits of a transaction.`,
 				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				saved, err := flags.backup.load(ctx, cmd, s, args[0])
+				prefix, err := flags.backup.admit(ctx, cmd, s, args[0])
 				if err != nil {
 					return err
 				}
-				result := &restored{Prefix: args[0], DryRun: flags.dryRun}
-				err = flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
-					return restorePrefix(ctx, a, cmd, s, args[0], saved, flags, result)
+				saved, err := flags.backup.load(cmd, prefix)
+				if err != nil {
+					return err
+				}
+				result := &restored{Prefix: prefix, DryRun: flags.dryRun}
+				err = flags.wait.around(ctx, cmd, s, prefix, func() (int64, error) {
+					return restorePrefix(ctx, a, cmd, s, prefix, saved, flags, result)
 				})
 				result.Machines = withOutcomes(flags.wait.awaited)
 				return err
