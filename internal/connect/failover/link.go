@@ -106,8 +106,8 @@ func (l *link) update(s balancer.SubConnState) {
 // reconnectLocked connects a current link that has lost its connection, or has waited after a failed attempt.
 //
 // A failed attempt costs a client as much as a heartbeat, and a dead member may stay dead for hours. So the attempts are as rare as the
-// members' interval suggests, which also spreads the handshakes at a member that returns. The link does not wait if no other one is
-// ready (links.publishLocked), or if a probe or another pinned call needs it (links.chooseLocked).
+// members' interval suggests, which also spreads the handshakes at a member that returns, and they pause during an overload. The link
+// does not wait if no other one is ready (links.publishLocked), or if a probe or another pinned call needs it (links.chooseLocked).
 func (l *link) reconnectLocked() {
 	p := l.route.links.pool.Load()
 	if l.unusable == nil {
@@ -118,7 +118,17 @@ func (l *link) reconnectLocked() {
 		return
 	}
 	l.waits = true
-	l.route.timer = time.AfterFunc(rand.N(p.budget.Interval().Patience()), l.conn.Connect)
+	l.route.stopTimerLocked()
+	l.route.timer = time.AfterFunc(rand.N(p.budget.Interval().Patience()+1), func() {
+		isCongested := p.isCongested()
+		l.route.links.mu.Lock()
+		defer l.route.links.mu.Unlock()
+		if isCongested && l.waits {
+			l.reconnectLocked()
+		} else {
+			l.hurryLocked()
+		}
+	})
 }
 
 // hurryLocked ends the wait of reconnectLocked.
@@ -167,7 +177,7 @@ func (r *route) closeLocked() {
 
 // closeLocked closes the connection once its pending calls have ended.
 func (l *link) closeLocked() {
-	l.closed, l.unusable = true, ErrUnavailable
+	l.closed, l.waits, l.unusable = true, false, ErrUnavailable
 	l.ready.Store(false)
 	l.carrying.reset()
 	l.conn.Shutdown()
