@@ -94,6 +94,9 @@ func (*links) ExitIdle()                                                  {} // 
 
 // publishLocked makes waiting calls pick again. If no link is ready, it connects those that wait.
 func (b *links) publishLocked() {
+	if _, err := b.anyLocked(); err != nil {
+		b.hurryLocked()
+	}
 	state := connectivity.TransientFailure
 	switch _, err := b.anyLocked(); err {
 	case nil:
@@ -101,12 +104,14 @@ func (b *links) publishLocked() {
 	case balancer.ErrNoSubConnAvailable:
 		state = connectivity.Connecting
 	}
-	if state != connectivity.Ready {
-		for _, r := range b.mu.routes {
-			r.current.hurryLocked()
-		}
-	}
 	b.conn.UpdateState(balancer.State{ConnectivityState: state, Picker: b})
+}
+
+// hurryLocked connects all links that wait.
+func (b *links) hurryLocked() {
+	for _, r := range b.mu.routes {
+		r.current.hurryLocked()
+	}
 }
 
 // anyLocked returns a random link that is ready, or else the error for the picker.
@@ -172,10 +177,7 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 	use := func(e *Endpoint) (*link, error) {
 		c.link = b.mu.routes[e.Address].current
 		e.useLinkLocked(c.link)
-		if c.link.waits { // the error of its last attempt is outdated
-			c.link.unusable = balancer.ErrNoSubConnAvailable
-			c.link.hurryLocked()
-		}
+		c.link.hurryLocked()
 		return c.link, c.link.unusable
 	}
 	switch {
@@ -205,6 +207,9 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 		return nil, ErrUnavailable
 	}
 	*from = i + 1
+	if !c.background && c.rank(c.endpoint, p.stateLocked(c.endpoint)) >= int(stalled) {
+		b.hurryLocked() // even the best connected endpoint has failed, or has rejected this request
+	}
 	return use(c.endpoint)
 }
 

@@ -107,13 +107,14 @@ func (l *link) update(s balancer.SubConnState) {
 //
 // A failed attempt costs a client as much as a heartbeat, and a dead member may stay dead for hours. So the attempts are as rare as the
 // members' interval suggests, which also spreads the handshakes at a member that returns, and they pause during an overload. The link
-// does not wait if no other one is ready (links.publishLocked), or if a probe or another pinned call needs it (links.chooseLocked).
+// does not wait if no other one is ready (links.publishLocked), or if a call needs it (links.chooseLocked).
 func (l *link) reconnectLocked() {
 	p := l.route.links.pool.Load()
 	if l.unusable == nil {
 		l.unusable = balancer.ErrNoSubConnAvailable
 	}
-	if p == nil || p.budget.Interval() == 0 {
+	if _, err := l.route.links.anyLocked(); err != nil || p == nil || p.budget.Interval() == 0 {
+		l.waits = false
 		l.conn.Connect()
 		return
 	}
@@ -123,18 +124,21 @@ func (l *link) reconnectLocked() {
 		isCongested := p.isCongested()
 		l.route.links.mu.Lock()
 		defer l.route.links.mu.Unlock()
-		if isCongested && l.waits {
+		switch {
+		case !l.waits:
+		case isCongested:
 			l.reconnectLocked()
-		} else {
-			l.hurryLocked()
+		default:
+			l.waits = false
+			l.conn.Connect()
 		}
 	})
 }
 
-// hurryLocked ends the wait of reconnectLocked.
+// hurryLocked ends the wait of reconnectLocked. The error of the last attempt is outdated, so calls wait for the new one.
 func (l *link) hurryLocked() {
 	if l.waits {
-		l.waits = false
+		l.waits, l.unusable = false, balancer.ErrNoSubConnAvailable
 		l.conn.Connect()
 	}
 }

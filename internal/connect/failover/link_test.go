@@ -1,10 +1,14 @@
 package failover
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/pace"
 )
 
@@ -53,6 +57,73 @@ func TestDeadMember_IsDialedIfTheOtherFailsAProbe(t *testing.T) {
 		go c.Get(t.Context(), "k")
 		if got := c.dialsWithin(3 * time.Second); got == 0 {
 			t.Error("no attempt")
+		}
+	})
+}
+
+// afterTwoRestarts runs a test in a large fleet, in which all members but the last have just restarted. It repeats the test, because a
+// client reconnects at random times.
+func afterTwoRestarts(t *testing.T, test func(_ *testing.T, _ *cluster, last *member)) {
+	for range 10 {
+		simulate(t, 3, func(t *testing.T, c *cluster) {
+			for _, m := range c.members {
+				m.interval.Store(pace.IntervalMax.Milliseconds())
+				m.handshake.Store(int64(50 * time.Millisecond))
+			}
+			c.reportLineage()
+			for _, m := range c.members[:2] {
+				m.stop()
+			}
+			time.Sleep(time.Minute)
+			for _, m := range c.members[:2] {
+				m.stopped.Store(false)
+			}
+			time.Sleep(2 * time.Second)
+			test(t, c, c.members[2])
+		})
+	}
+}
+
+func TestRestartedMember_IsDialedIfTheOthersRejectACall(t *testing.T) {
+	afterTwoRestarts(t, func(t *testing.T, c *cluster, last *member) {
+		last.refusal.Store(fault.HandedBack)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.Do(ctx, get); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestRestartedMember_IsDialedAfterATimeoutAtTheOthers(t *testing.T) {
+	afterTwoRestarts(t, func(t *testing.T, c *cluster, last *member) {
+		last.hungDisk.Store(true)
+		if n := c.failures(get); n > 2 {
+			t.Errorf("%d reads failed", n)
+		}
+	})
+}
+
+func TestRestartedMember_IsAwaitedWhenTheLastConnectionIsLost(t *testing.T) {
+	afterTwoRestarts(t, func(t *testing.T, c *cluster, last *member) {
+		last.stop()
+		synctest.Wait()
+		if _, err := pb.NewKVClient(c.ActiveConnection()).Range(t.Context(), new(pb.RangeRequest)); err != nil { // without WaitForReady
+			t.Error(err)
+		}
+	})
+}
+
+func TestRestartedMember_TakesOverAWriteWithoutAPause(t *testing.T) {
+	afterTwoRestarts(t, func(t *testing.T, c *cluster, last *member) {
+		c.pool.mu.Lock()
+		c.pool.mu.position.asked = time.Now() // a renewal would connect to all members
+		c.pool.mu.Unlock()
+		last.work.Store(int64(time.Second))
+		time.AfterFunc(10*time.Millisecond, last.stop)
+		began := time.Now()
+		if err := c.putOnce(); err != nil || time.Since(began) > 200*time.Millisecond {
+			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,6 +30,7 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/lineage"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
+	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 // member is a server that responds to each call with an empty message, except to watches.
@@ -52,6 +54,10 @@ type member struct {
 	interval atomic.Int64                    // the milliseconds that probes report
 
 	losses atomic.Int64 // the number of further calls, other than probes, that get no response
+
+	stopped   atomic.Bool  // it refuses connections
+	handshake atomic.Int64 // the delay of a connection that it accepts
+	conns     sync.Map     // the keys are the client's ends of its connections
 
 	probes, calls atomic.Int64
 	handBack      atomic.Value // the header field of the last call
@@ -107,6 +113,28 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 		<-s.Context().Done()
 	}
 	return err
+}
+
+func (m *member) dial(ctx context.Context, listener *bufconn.Listener) (net.Conn, error) {
+	if m.stopped.Load() {
+		return nil, syscall.ECONNREFUSED
+	}
+	if d := time.Duration(m.handshake.Load()); d > 0 && !pause.For(ctx, d) {
+		return nil, ctx.Err()
+	}
+	conn, err := listener.Dial()
+	if err == nil {
+		m.conns.Store(conn, nil)
+	}
+	return conn, err
+}
+
+// stop closes the member's connections, and refuses new ones while stopped is set.
+func (m *member) stop() {
+	m.stopped.Store(true)
+	for conn := range m.conns.Range {
+		conn.(net.Conn).Close()
+	}
 }
 
 type cluster struct {
@@ -168,12 +196,12 @@ func simulateRoute(t *testing.T, size int, front front, test func(*testing.T, *c
 		c.pool = NewPool(Options{}, cfg.Endpoints...)
 		c.pool.mu.next = 0
 		defer c.pool.Close()
-		dial := func(_ context.Context, address string) (net.Conn, error) {
+		dial := func(ctx context.Context, address string) (net.Conn, error) {
 			c.dials.Add(1)
 			if front == tcpBalancer {
 				address = addresses[c.nextMember()]
 			}
-			return listeners[address].Dial()
+			return c.members[slices.Index(addresses, address)].dial(ctx, listeners[address])
 		}
 		cfg.DialOptions = append(c.pool.DialOptions(time.Second), grpc.WithContextDialer(dial))
 		var err error
