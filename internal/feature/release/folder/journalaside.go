@@ -2,7 +2,6 @@ package folder
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"strings"
 
@@ -27,10 +26,18 @@ func (j *journal) setAside(dir string) bool {
 
 // removeAsides removes the hidden directories of a trial that has ended. They are harmless, so errors are ignored.
 func removeAsides(root *os.Root) {
-	entries, _ := fs.ReadDir(root.FS(), ".")
-	for _, entry := range entries {
-		if entry.IsDir() && strings.HasPrefix(entry.Name(), asidePrefix) {
-			_ = root.Remove(entry.Name())
+	dir, err := root.Open(".")
+	if err != nil {
+		return
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(0) // within a root, ReadDir makes a system call for each entry
+	for _, name := range names {
+		if !strings.HasPrefix(name, asidePrefix) {
+			continue
+		}
+		if info, err := root.Lstat(name); err == nil && info.IsDir() {
+			_ = root.Remove(name)
 		}
 	}
 }

@@ -18,15 +18,28 @@ const mark = "%"
 // fileOf returns the path of the file for a key, with slashes. A key that is also a folder
 // needs a name that differs from that of the directory.
 func fileOf(key string, isFolder, dotfiles bool) string {
-	parts := strings.Split(key, "/")
-	for i, part := range parts {
-		parts[i] = fileName(part, dotfiles)
+	path := key
+	if !isPlain(key) {
+		parts := strings.Split(key, "/")
+		for i, part := range parts {
+			parts[i] = fileName(part, dotfiles)
+		}
+		path = strings.Join(parts, "/")
 	}
-	path := strings.Join(parts, "/")
 	if isFolder {
 		path += mark
 	}
 	return path
+}
+
+// isPlain reports whether a key certainly needs no escape. Each change of a folder converts all its keys, and most are plain.
+func isPlain(key string) bool {
+	for part := range strings.SplitSeq(key, "/") {
+		if part == "" || part[0] == '.' {
+			return false
+		}
+	}
+	return !strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r > '~' || r == '%' || r == '\\' })
 }
 
 func fileName(part string, dotfiles bool) string {
@@ -128,8 +141,9 @@ func (f Folder) files() (map[string]string, error) {
 	files := make(map[string]string, len(f.Keys))
 	var long []string
 	for key := range f.Keys {
-		files[key] = fileOf(key, folders[key], f.Dotfiles)
-		if slices.ContainsFunc(strings.Split(files[key], "/"), func(name string) bool { return len(name) > nameBytesMax }) {
+		file := fileOf(key, folders[key], f.Dotfiles)
+		files[key] = file
+		if len(file) > nameBytesMax && slices.ContainsFunc(strings.Split(file, "/"), func(name string) bool { return len(name) > nameBytesMax }) {
 			long = append(long, key)
 		}
 	}
