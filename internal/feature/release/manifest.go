@@ -5,10 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -35,8 +37,16 @@ func BlobOf(value []byte) Blob {
 // HashOf identifies the manifest that some pages contain.
 func HashOf(pages []Blob) string { return BlobOf(Encode(pages)).Hash }
 
-// Blobs holds values in memory. None is nil, so that nil can stand for a key that does not exist.
-type Blobs map[Blob][]byte
+// Blobs holds values in memory.
+type Blobs map[Blob]held
+
+type held struct {
+	value   []byte  // never nil
+	entries []entry // of a page that has been encoded or decoded; decoding it again would be slow
+}
+
+// Value returns a value that is in memory. It is nil for any other blob, so that nil can stand for a key that does not exist.
+func (all Blobs) Value(b Blob) []byte { return all[b].value }
 
 // Add holds a value, and returns its blob.
 func (all Blobs) Add(value []byte) Blob {
@@ -44,7 +54,7 @@ func (all Blobs) Add(value []byte) Blob {
 		value = []byte{}
 	}
 	b := BlobOf(value)
-	all[b] = value
+	all[b] = held{value, all[b].entries}
 	return b
 }
 
@@ -61,28 +71,86 @@ type entry struct {
 // thus stay in place when a key is added, and releases share their unchanged pages.
 const pageNames, pageBytes = 128, 64 << 10
 
-// AddPages splits a manifest into pages, and adds them.
-func (all Blobs) AddPages(m Manifest) (pages []Blob) {
+// encodePage returns the same bytes as Encode in a third of the time. size is an estimate of their number.
+func encodePage(entries []entry, size int) []byte {
+	page := append(make([]byte, 0, size), '[')
+	for i, e := range entries {
+		if i > 0 {
+			page = append(page, ',')
+		}
+		page = append(base64.StdEncoding.AppendEncode(append(page, `{"name":"`...), e.Name), '"')
+		if e.Hash != "" {
+			page, _ = jsontext.AppendQuote(append(page, `,"hash":`...), e.Hash) // a hash is valid UTF-8
+		}
+		if e.Size != 0 {
+			page = strconv.AppendInt(append(page, `,"size":`...), int64(e.Size), 10)
+		}
+		page = append(page, '}')
+	}
+	return append(page, ']')
+}
+
+// pages splits a manifest into pages.
+func (m Manifest) pages(yield func(Blob, held) bool) {
 	const entryOverhead = 80
-	var page []entry
-	size := 0
-	for i, name := range slices.Sorted(maps.Keys(m)) {
-		page, size = append(page, entry{[]byte(name), m[name]}), size+len(name)+entryOverhead
+	names := slices.AppendSeq(make([]string, 0, len(m)), maps.Keys(m))
+	slices.Sort(names)
+	entries, size := make([]entry, 0, len(m)), 0
+	for i, name := range names {
+		entries, size = append(entries, entry{[]byte(name), m[name]}), size+len(name)+entryOverhead
 		isFull := size >= simhook.Apply(simhook.ReleasePage, pageBytes)
 		if isFull {
 			simhook.ReleasePage.Reach()
 		}
 		if sha256.Sum256([]byte(name))[0]%pageNames == 0 || isFull || i == len(m)-1 {
-			pages, page, size = append(pages, all.Add(Encode(page))), nil, 0
+			page := encodePage(entries, size)
+			if !yield(BlobOf(page), held{page, entries}) {
+				return
+			}
+			entries, size = entries[len(entries):], 0
 		}
 	}
+}
+
+// AddPages splits a manifest into pages, and adds them.
+func (all Blobs) AddPages(m Manifest) (pages []Blob) {
+	for b, page := range m.pages {
+		all[b], pages = page, append(pages, b)
+	}
 	return pages
+}
+
+// AddSharedPages adds those of the wanted pages that a manifest has too, so that they need not be read and decoded.
+func (all Blobs) AddSharedPages(m Manifest, wanted []Blob) {
+	if len(wanted) == 0 {
+		return
+	}
+	isWanted := setOf(wanted)
+	for b, page := range m.pages {
+		if isWanted[b] {
+			all[b] = page
+		}
+	}
+}
+
+// PagesWithout returns the pages that are not among some others.
+func PagesWithout(pages, others []Blob) []Blob {
+	isShared := setOf(others)
+	return slices.DeleteFunc(slices.Clone(pages), func(b Blob) bool { return isShared[b] })
+}
+
+func setOf(blobs []Blob) map[Blob]bool {
+	set := make(map[Blob]bool, len(blobs))
+	for _, b := range blobs {
+		set[b] = true
+	}
+	return set
 }
 
 // AddFolder adds the values of a folder, and returns its manifest. Keys with a lease belong to running programs, and
 // are not part of a release. The keys of the subfolders are returned separately, and their values are not added.
 func (all Blobs) AddFolder(prefix string, kvs []*mvccpb.KeyValue, without Subfolders) (own, foreign Manifest) {
-	own, foreign = Manifest{}, Manifest{}
+	own, foreign = make(Manifest, len(kvs)), Manifest{}
 	for _, pair := range kvs {
 		switch name := string(pair.Key[len(prefix):]); {
 		case pair.Lease != 0:
@@ -116,7 +184,7 @@ func (f Folder) Load(ctx context.Context, all Blobs, wanted []Blob) error {
 		var batch []Blob
 		var gets []txn.Op
 		for size := 0; len(wanted) > 0 && len(batch) < readKeys && size < readBytes; wanted = wanted[1:] {
-			if b := wanted[0]; b.Exists() && all[b] == nil && !slices.Contains(batch, b) {
+			if b := wanted[0]; b.Exists() && all.Value(b) == nil && !slices.Contains(batch, b) {
 				batch, gets, size = append(batch, b), append(gets, txn.Get(f.Key(DataKeys+b.Hash))), size+b.Size
 			}
 		}
@@ -139,23 +207,25 @@ func (f Folder) Load(ctx context.Context, all Blobs, wanted []Blob) error {
 }
 
 // LoadEntries returns the entries of some pages.
-func (f Folder) LoadEntries(ctx context.Context, all Blobs, pages []Blob) (entries []entry, err error) {
+func (f Folder) LoadEntries(ctx context.Context, all Blobs, pages []Blob) ([]entry, error) {
 	if err := f.Load(ctx, all, pages); err != nil {
 		return nil, err
 	}
-	listed := map[Blob]bool{}
-	for _, b := range pages {
-		if listed[b] { // a forged record could otherwise multiply the memory
-			return nil, ErrMissing
-		}
-		listed[b] = true
-		var page []entry
-		if err := json.Unmarshal(all[b], &page); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrMissing, err)
-		}
-		entries = append(entries, page...)
+	if len(setOf(pages)) < len(pages) { // a forged record could otherwise multiply the memory
+		return nil, ErrMissing
 	}
-	return entries, nil
+	parts := make([][]entry, len(pages))
+	for i, b := range pages {
+		page := all[b]
+		if page.entries == nil {
+			if err := json.Unmarshal(page.value, &page.entries); err != nil {
+				return nil, fmt.Errorf("%w: %w", ErrMissing, err)
+			}
+			all[b] = page
+		}
+		parts[i] = page.entries
+	}
+	return slices.Concat(parts...), nil
 }
 
 // LoadManifest returns the manifest that some pages contain.
@@ -184,7 +254,7 @@ func (f Folder) ValuesOf(ctx context.Context, all Blobs, m Manifest) (map[string
 	}
 	values := make(map[string][]byte, len(m))
 	for name, b := range m {
-		values[name] = all[b]
+		values[name] = all.Value(b)
 	}
 	return values, nil
 }

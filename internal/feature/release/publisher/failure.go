@@ -130,12 +130,8 @@ func (f Folder) loadChanges(ctx context.Context, all release.Blobs, l release.Lo
 	if !ok && r.Previous != 0 {
 		return nil, nil
 	}
-	load := func(one, other release.Record) (release.Manifest, error) {
-		one.Pages = slices.DeleteFunc(slices.Clone(one.Pages), func(page release.Blob) bool { return slices.Contains(other.Pages, page) })
-		return f.loadContent(ctx, all, one, other.LeftOut(nil))
-	}
-	before, errBefore := load(previous, r)
-	after, errAfter := load(r, previous)
+	before, errBefore := f.loadUnshared(ctx, all, previous, r, nil)
+	after, errAfter := f.loadUnshared(ctx, all, r, previous, nil)
 	replaced, written, errWrites := f.loadWrites(ctx, all, r)
 	if err := errors.Join(errBefore, errAfter, errWrites); err != nil {
 		return nil, err

@@ -76,23 +76,30 @@ func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Differe
 	}
 	without = l.Records[from].LeftOut(l.Records[to].LeftOut(without))
 	all := release.Blobs{}
-	manifestOf := func(number int64) (release.Manifest, error) {
+	var live, foreign release.Manifest
+	if from == Live || to == Live {
+		kvs, _, err := f.Read(ctx, f.Prefix)
+		if err != nil {
+			return nil, err
+		}
+		live, foreign = all.AddFolder(f.Prefix, kvs, without)
+		all.AddSharedPages(listed(live, foreign), l.Records[max(from, to)].Pages)
+	}
+	manifestOf := func(number, other int64) (release.Manifest, error) {
 		if number == Live {
-			kvs, _, err := f.Read(ctx, f.Prefix)
-			own, _ := all.AddFolder(f.Prefix, kvs, without)
-			return own, err
+			return live, nil
 		}
 		r, err := l.Find(number)
 		if err != nil && number != 0 {
 			return nil, err
 		}
-		return f.loadContent(ctx, all, r, without)
+		return f.loadUnshared(ctx, all, r, l.Records[other], without)
 	}
-	before, err := manifestOf(from)
+	before, err := manifestOf(from, to)
 	if err != nil {
 		return nil, err
 	}
-	after, err := manifestOf(to)
+	after, err := manifestOf(to, from)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +122,7 @@ func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Differe
 		return nil, err
 	}
 	for _, name := range names {
-		differences = append(differences, Difference{name, all[before[name]], all[after[name]]})
+		differences = append(differences, Difference{name, all.Value(before[name]), all.Value(after[name])})
 	}
 	return differences, nil
 }
@@ -146,8 +153,9 @@ func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
 	if b.subfolders, err = f.Subfolders(ctx); err != nil {
 		return b, err
 	}
-	b.blobs = release.Blobs{}
+	b.blobs = make(release.Blobs, len(b.kvs))
 	b.live, b.foreign = b.blobs.AddFolder(f.Prefix, b.kvs, b.subfolders)
+	b.blobs.AddSharedPages(listed(b.live, b.foreign), b.Records[b.Current].Pages)
 	b.edited = maps.Clone(b.live)
 	if b.merge, err = f.loadMergeBase(ctx, b.blobs, b.Log, b.Current, b.subfolders); err != nil {
 		return b, err
@@ -162,6 +170,15 @@ func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
 		}
 	}
 	return b, err
+}
+
+// revisions returns the modification revisions of the folder's keys.
+func (b baseline) revisions() map[string]int64 {
+	all := make(map[string]int64, len(b.kvs))
+	for _, pair := range b.kvs {
+		all[string(pair.Key)] = pair.ModRevision
+	}
+	return all
 }
 
 func (b baseline) drift() []string { return differing(b.current, b.edited) }
@@ -242,7 +259,7 @@ func (f Folder) readExpiring(ctx context.Context) (map[string]bool, error) {
 		return f.Store.WithCallTimeout(f.Timeout).KV.Range(ctx, r)
 	}
 	request, expiring := txn.Prefix(f.Prefix), map[string]bool{}
-	request.KeysOnly, request.Limit = true, 1000
+	request.KeysOnly, request.Limit = true, pageKeys
 	for page, err := range kvstore.UnpinnedPages(request, read) {
 		if err != nil {
 			return nil, err

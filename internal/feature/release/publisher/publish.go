@@ -143,7 +143,7 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	if b.HeadRevision > p.Revision {
 		return errChanged
 	}
-	if err := p.checkUnchanged(ctx); err != nil {
+	if err := p.compareRevisions(b.revisions()); err != nil {
 		return err
 	}
 	if err := p.admitSubfolders(ctx); err != nil {
@@ -325,9 +325,7 @@ func (b *baseline) newRecord(content, foreign release.Manifest, r release.Releas
 	r.Number, r.Previous = slices.Max(append(b.Numbers(), b.Current))+1, b.Current
 	r.Time = time.Now().UTC().Truncate(time.Millisecond)
 	r.Keys, r.Changes = len(content), len(differing(b.current, content))
-	listed := maps.Clone(foreign)
-	maps.Copy(listed, content)
-	next := release.Record{Release: r, Pages: b.blobs.AddPages(listed), Without: release.EncodeSubfolders(b.subfolders)}
+	next := release.Record{Release: r, Pages: b.blobs.AddPages(listed(content, foreign)), Without: release.EncodeSubfolders(b.subfolders)}
 	if len(b.subfolders) > 0 {
 		next.Merge = b.merge.record(b.blobs)
 	}

@@ -6,23 +6,42 @@ import (
 	"maps"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/feature/keys/txn"
 	"github.com/kvorum/kvorum/internal/feature/release"
 	"github.com/kvorum/kvorum/internal/feature/release/plan"
 )
 
+// listData updates w.data. Only the holder of the lock changes the stored blobs, and it deletes them last. So each call after the
+// first one needs only the keys that have been added since.
+func (w *writer) listData(ctx context.Context) error {
+	prefix := w.folder.Key(release.DataKeys)
+	request, newest := txn.Prefix(prefix), w.newestData
+	if newest != 0 { // with a filter, etcd reads the rest of the range for each page
+		request.MinModRevision = newest + 1
+	}
+	err := w.scan(ctx, request, func(pair *mvccpb.KeyValue) {
+		w.data[string(pair.Key[len(prefix):])], newest = pair.ModRevision, max(newest, pair.ModRevision)
+	})
+	if err == nil {
+		w.newestData = newest
+	}
+	return err
+}
+
 // store writes the blobs that the store does not have yet.
 func (w *writer) store(ctx context.Context, all release.Blobs) error {
-	stored, err := w.revisions(ctx, w.folder.Key(release.DataKeys))
-	if err != nil {
+	if err := w.listData(ctx); err != nil {
 		return err
 	}
 	var puts []plan.Change
-	for b, value := range all {
-		if key := w.folder.Key(release.DataKeys + b.Hash); stored[key] == 0 {
-			puts = append(puts, plan.Change{Key: key, Value: value})
+	for b := range all {
+		if w.data[b.Hash] == 0 {
+			puts = append(puts, plan.Change{Key: w.folder.Key(release.DataKeys + b.Hash), Value: all.Value(b)})
 		}
 	}
-	_, err = w.write(ctx, puts, nil)
+	_, err := w.write(ctx, puts, nil)
 	return err
 }
 
@@ -34,10 +53,10 @@ func (w *writer) prune(ctx context.Context, known release.Blobs) error {
 	if err != nil || l.Rollout != nil {
 		return err
 	}
-	retained, pages := map[string]bool{}, map[release.Blob]bool{}
+	records, hashes, pages := map[string]bool{}, make(map[string]bool, len(w.data)), map[release.Blob]bool{} // those that are retained
 	retain := func(more []release.Blob) {
 		for _, page := range more {
-			pages[page], retained[f.Key(release.DataKeys+page.Hash)] = true, true
+			pages[page], hashes[page.Hash] = true, true
 		}
 	}
 	retain(l.Unwritten)
@@ -46,7 +65,7 @@ func (w *writer) prune(ctx context.Context, known release.Blobs) error {
 			continue
 		}
 		r := l.Records[number]
-		retained[f.RecordKey(number)] = true
+		records[f.RecordKey(number)] = true
 		retain(r.Pages)
 		if r.Merge == nil {
 			continue
@@ -64,19 +83,25 @@ func (w *writer) prune(ctx context.Context, known release.Blobs) error {
 		return err
 	}
 	for _, e := range entries {
-		retained[f.Key(release.DataKeys+e.Hash)] = true
+		hashes[e.Hash] = true
 	}
 
+	stored, err := w.revisions(ctx, f.Key(release.LogKeys))
+	if err != nil {
+		return err
+	}
+	if err := w.listData(ctx); err != nil {
+		return err
+	}
 	var deletions []plan.Change
-	for _, kind := range []string{release.LogKeys, release.DataKeys} {
-		stored, err := w.revisions(ctx, f.Key(kind))
-		if err != nil {
-			return err
+	for key, revision := range stored {
+		if !records[key] {
+			deletions = append(deletions, plan.Change{Key: key, Revision: revision, Delete: true})
 		}
-		for key, revision := range stored {
-			if !retained[key] {
-				deletions = append(deletions, plan.Change{Key: key, Revision: revision, Delete: true})
-			}
+	}
+	for hash, revision := range w.data {
+		if !hashes[hash] {
+			deletions = append(deletions, plan.Change{Key: f.Key(release.DataKeys + hash), Revision: revision, Delete: true})
 		}
 	}
 	_, err = w.write(ctx, deletions, nil)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -41,12 +42,17 @@ type writer struct {
 	tenure *tenure.Tenure
 	step   int
 	limits plan.Limits // lowered when the cluster rejects a size
+
+	// Updated by listData.
+	data       map[string]int64 // the modification revisions of the stored blobs, by hash
+	newestData int64            // the highest of them
 }
 
 // lock returns a writer, which the caller must close. It does not wait for another one. The writer loses the lock once
 // authorize returns an error.
 func (f Folder) lock(ctx context.Context, authorize func() error) (*writer, error) {
 	w := &writer{folder: f, limits: plan.Limits{Changes: simhook.Apply(simhook.ReleaseStep, 1<<16), Bytes: 3 << 19}}
+	w.data = map[string]int64{}
 	ctx, cancel := context.WithTimeout(ctx, max(LockTTL, f.Timeout))
 	defer cancel()
 	var granted time.Time
@@ -201,26 +207,33 @@ func (w *writer) write(
 	}
 }
 
+// pageKeys is the number of keys in one read without values.
+const pageKeys = 10_000
+
 // revisions returns the modification revisions of the keys with a prefix. It does not read them all at one revision of the store.
 func (w *writer) revisions(ctx context.Context, prefix string) (map[string]int64, error) {
 	all := map[string]int64{}
-	request := txn.Prefix(prefix)
-	request.KeysOnly, request.Limit = true, 10_000
+	err := w.scan(ctx, txn.Prefix(prefix), func(pair *mvccpb.KeyValue) { all[string(pair.Key)] = pair.ModRevision })
+	return all, err
+}
+
+// scan visits the keys that a request selects, without their values.
+func (w *writer) scan(ctx context.Context, request *pb.RangeRequest, visit func(*mvccpb.KeyValue)) error {
+	request.KeysOnly, request.Limit = true, pageKeys
 	read := func(r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, w.folder.Timeout)
 		defer cancel()
 		return w.folder.Store.KV.Range(ctx, r)
 	}
-	err := w.retry(ctx, func() error { // a retry continues with the page that has failed
+	return w.retry(ctx, func() error { // a retry continues with the page that has failed
 		for page, err := range kvstore.UnpinnedPages(request, read) {
 			if err != nil {
 				return err
 			}
 			for _, pair := range page.Kvs {
-				all[string(pair.Key)] = pair.ModRevision
+				visit(pair)
 			}
 		}
 		return nil
 	})
-	return all, err
 }
