@@ -98,7 +98,9 @@ func (p *Pool) scheduleHedgeLocked(c *call) {
 
 // hedge sends one hedge of a call, if that still waits for the same response.
 func (p *Pool) hedge(c *call, since time.Time) {
-	pause.Yield()
+	if c.background {
+		pause.Yield()
+	}
 	p.mu.Lock()
 	limit, exists := p.limitLocked(c)
 	if !exists || !c.waiting.Equal(since) {

@@ -39,9 +39,7 @@ func (p *Pool) monitor(e *Endpoint) {
 	for wait := probeDelay; wait == 0 || pause.For(p.ctx, wait); {
 		p.mu.Lock()
 		if len(e.pending) > 0 && !time.Now().Before(p.nextProbeLocked(e)) {
-			p.mu.Unlock()
-			pause.Yield()
-			p.mu.Lock()
+			p.yieldLocked(e)
 		}
 		busy, early := len(e.pending) > 0 || e.suspected, time.Until(p.nextProbeLocked(e))
 		e.monitored, e.suspected = busy, e.suspected && early > 0
@@ -91,6 +89,26 @@ func (p *Pool) leastSlackLocked(e *Endpoint) time.Duration {
 		least = min(least, t.slackOf(c))
 	}
 	return least
+}
+
+// yieldLocked unlocks the pool for pause.Yield, unless a call of the application waits at the endpoint. In a program that saturates
+// its processors, yielding would delay the failover of that call by seconds.
+func (p *Pool) yieldLocked(e *Endpoint) {
+	if p.leastSlackLocked(e) > 0 {
+		p.mu.Unlock()
+		pause.Yield()
+		p.mu.Lock()
+	}
+}
+
+// passesWithin is probe.passesWithin for a probe whose failure would move the calls of an endpoint.
+func (p *Pool) passesWithin(ctx context.Context, e *Endpoint, r *probe, limit time.Duration) bool {
+	if !r.passesWithin(ctx, limit) && r.isRunning() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.yieldLocked(e)
+	}
+	return r.passed()
 }
 
 // leaveLocked moves the calls of an endpoint that has failed a probe while another one works.
@@ -155,7 +173,7 @@ func (p *Pool) examine(ctx context.Context, e *Endpoint) (failed *probe, leave b
 	e.examined = time.Now()
 	own, limit := p.refreshLocked(e), min(e.probeLimit(), p.timingLocked().overdueMax)
 	p.mu.Unlock()
-	if own.passesWithin(ctx, limit) {
+	if p.passesWithin(ctx, e, own, limit) {
 		return nil, false
 	}
 
@@ -187,7 +205,7 @@ func (p *Pool) stillFails(ctx context.Context, e *Endpoint, other *probe) bool {
 	p.mu.Lock()
 	own := p.probeLocked(e)
 	p.mu.Unlock()
-	return !own.passesWithin(ctx, time.Since(own.began)+headStart+roundTrips*min(other.took, roundTripMax))
+	return !p.passesWithin(ctx, e, own, time.Since(own.began)+headStart+roundTrips*min(other.took, roundTripMax))
 }
 
 // findWorking probes the endpoints other than e, and returns the first probe that passes. It returns nil if none does

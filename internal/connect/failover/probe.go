@@ -17,7 +17,6 @@ import (
 	"github.com/kvorum/kvorum/internal/protocol/fault"
 	"github.com/kvorum/kvorum/internal/protocol/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/protocol/requestid"
-	"github.com/kvorum/kvorum/internal/system/pause"
 )
 
 const (
@@ -60,7 +59,6 @@ func (r *probe) passesWithin(ctx context.Context, limit time.Duration) bool {
 	case <-r.done:
 	case <-ctx.Done():
 	case <-time.After(time.Until(r.began.Add(limit))):
-		pause.Yield()
 	}
 	return r.passed()
 }

@@ -133,6 +133,9 @@ type Listing struct {
 
 	// Complete is false if there are too many locks or leases, or if the user may not list the leases.
 	Complete bool `json:"complete"`
+
+	// Denied says that the user may not list the leases. Only then can a search with other credentials find more.
+	Denied bool `json:"-"`
 }
 
 // List returns the locks that the user may read. Clients such as etcdctl write no key below ClientPrefix, so it
@@ -144,7 +147,7 @@ func List(ctx context.Context, s kvstore.Store) (Listing, error) {
 // listVisible is List for a caller that may lack the permission to search for locks. The host then searches.
 func listVisible(ctx context.Context, host, caller kvstore.Store) (Listing, error) {
 	own, err := List(ctx, caller)
-	if err != nil || own.Complete {
+	if err != nil || !own.Denied {
 		return own, err
 	}
 	found, err := listFoundBy(ctx, host, caller)
@@ -161,11 +164,12 @@ func listFoundBy(ctx context.Context, searcher, reader kvstore.Store) (Listing, 
 		return Listing{}, err
 	}
 	searched, err := addLeasedNames(ctx, searcher, names)
-	if err != nil {
+	denied := kvstore.Is(err, rpctypes.ErrPermissionDenied)
+	if err != nil && !denied {
 		return Listing{}, err
 	}
 	locks, err := getAll(ctx, reader, names)
-	return Listing{locks, complete && searched}, err
+	return Listing{Locks: locks, Complete: complete && searched, Denied: denied}, err
 }
 
 // describedNames returns the names of up to limit locks that have keys below ClientPrefix.
@@ -194,7 +198,7 @@ func describedNames(ctx context.Context, s kvstore.Store, limit int) (names map[
 func addLeasedNames(ctx context.Context, s kvstore.Store, names map[string]bool) (complete bool, _ error) {
 	all, err := s.Lease.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
-		return false, unlessDenied(err)
+		return false, err
 	}
 	// A busy queue has hundreds of leases, and each would cost a call.
 	leases := slices.DeleteFunc(all.Leases, func(l *pb.LeaseStatus) bool { return keyspace.ClassOfLease(l.ID) != keyspace.OrdinaryClass })

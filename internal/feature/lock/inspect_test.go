@@ -112,6 +112,29 @@ func TestList_SkipsTheLeasesOfQueues(t *testing.T) {
 	})
 }
 
+func TestList_IsRepeatedByTheHostOnlyAfterADenial(t *testing.T) {
+	withStore(t, func(t *testing.T, s *memstore.Store) {
+		for id := range int64(leasesMax + 1) {
+			if _, err := s.Lease.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id + 1, TTL: 60}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, denied := range []bool{false, true} {
+			var hostCalls atomic.Int64
+			host := s.Client(func(c memstore.Call) error { hostCalls.Add(1); return c.Execute() })
+			l, err := listVisible(t.Context(), host, s.Client(func(c memstore.Call) error {
+				if denied && c.Method == "LeaseLeases" {
+					return rpctypes.ErrGRPCPermissionDenied
+				}
+				return c.Execute()
+			}))
+			if err != nil || l.Complete || (hostCalls.Load() > 0) != denied {
+				t.Errorf("denied %v: %+v after %d calls of the host: %v", denied, l, hostCalls.Load(), err)
+			}
+		}
+	})
+}
+
 func TestModule_ExportsHoldersAndWaiters(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
 		acquire(t, s.Store, Request{Name: "l", Client: Client{Host: "db1", Command: "backup"}})

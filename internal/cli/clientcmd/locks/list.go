@@ -54,8 +54,7 @@ func list(a *cli.App, cmd *cobra.Command) error {
 		if err != nil {
 			return err
 		}
-		if !all.Complete {
-			// The user may lack the permission to search for locks. A server can do that for it.
+		if all.Denied { // a server can search for the user
 			var visible lock.Listing
 			if _, err := s.Request(ctx, apiclient.Request{Path: "locks"}, &visible); err == nil {
 				all = visible
