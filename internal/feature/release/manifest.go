@@ -5,12 +5,10 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/json/jsontext"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -71,25 +69,6 @@ type entry struct {
 // thus stay in place when a key is added, and releases share their unchanged pages.
 const pageNames, pageBytes = 128, 64 << 10
 
-// encodePage returns the same bytes as Encode in a third of the time. size is an estimate of their number.
-func encodePage(entries []entry, size int) []byte {
-	page := append(make([]byte, 0, size), '[')
-	for i, e := range entries {
-		if i > 0 {
-			page = append(page, ',')
-		}
-		page = append(base64.StdEncoding.AppendEncode(append(page, `{"name":"`...), e.Name), '"')
-		if e.Hash != "" {
-			page, _ = jsontext.AppendQuote(append(page, `,"hash":`...), e.Hash) // a hash is valid UTF-8
-		}
-		if e.Size != 0 {
-			page = strconv.AppendInt(append(page, `,"size":`...), int64(e.Size), 10)
-		}
-		page = append(page, '}')
-	}
-	return append(page, ']')
-}
-
 // pages splits a manifest into pages.
 func (m Manifest) pages(yield func(Blob, held) bool) {
 	const entryOverhead = 80
@@ -103,7 +82,7 @@ func (m Manifest) pages(yield func(Blob, held) bool) {
 			simhook.ReleasePage.Reach()
 		}
 		if sha256.Sum256([]byte(name))[0]%pageNames == 0 || isFull || i == len(m)-1 {
-			page := encodePage(entries, size)
+			page := Encode(entries)
 			if !yield(BlobOf(page), held{page, entries}) {
 				return
 			}

@@ -18,28 +18,15 @@ const mark = "%"
 // fileOf returns the path of the file for a key, with slashes. A key that is also a folder
 // needs a name that differs from that of the directory.
 func fileOf(key string, isFolder, dotfiles bool) string {
-	path := key
-	if !isPlain(key) {
-		parts := strings.Split(key, "/")
-		for i, part := range parts {
-			parts[i] = fileName(part, dotfiles)
-		}
-		path = strings.Join(parts, "/")
+	parts := strings.Split(key, "/")
+	for i, part := range parts {
+		parts[i] = fileName(part, dotfiles)
 	}
+	path := strings.Join(parts, "/")
 	if isFolder {
 		path += mark
 	}
 	return path
-}
-
-// isPlain reports whether a key certainly needs no escape. Each change of a folder converts all its keys, and most are plain.
-func isPlain(key string) bool {
-	for part := range strings.SplitSeq(key, "/") {
-		if part == "" || part[0] == '.' {
-			return false
-		}
-	}
-	return !strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r > '~' || r == '%' || r == '\\' })
 }
 
 func fileName(part string, dotfiles bool) string {

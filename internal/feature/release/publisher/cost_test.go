@@ -139,19 +139,6 @@ func TestPublish_StoresDeletedBlobsAgain(t *testing.T) {
 	})
 }
 
-// Releases share a page only if its bytes are the same, also if an earlier version has written it with encoding/json.
-func TestAddPages_EncodesAsJSONDoes(t *testing.T) {
-	m := release.Manifest{
-		"": release.BlobOf(nil), "a/b": release.BlobOf([]byte("value")), "deleted": {}, "\xff\"": {Hash: "\"forged\\", Size: -1},
-	}
-	all := release.Blobs{}
-	pages := all.AddPages(m)
-	entries, err := Folder{}.LoadEntries(t.Context(), all, pages)
-	must(t, err)
-	equal(t, len(entries), len(m))
-	equal(t, string(all.Value(pages[0])), string(release.Encode(entries)))
-}
-
 func TestDrift_ReadsOnlyThePagesOfEditedKeys(t *testing.T) {
 	withLargeFolder(t, func(t *testing.T, f fixture) {
 		f.store.Write(txn.Put("/c/k1000", []byte("edited"), 0))
